@@ -11,7 +11,8 @@ from lessor.core.wire.results import Result
 
 from ..support.seeds import derive_seed
 from ..support.wire_values import shapes
-from .support.command_runs import run_commands, run_every_version, run_marks
+from .support.command_runs import run_commands, run_every_version, run_marks, run_permits
+from .support.permit_runs import run_queues
 
 EXTRA_RUNS_MAX = 40
 
@@ -46,3 +47,18 @@ def test_marks_keep_their_promises(runs: int) -> None:
         if run < runs or missing:
             missing -= run_marks(derive_seed(f"{runs} runs with marks") + run).keys()
     assert not missing, "teach `mark_operations` to cause these events"
+
+
+@pytest.mark.parametrize("runs", [pytest.param(1, marks=pytest.mark.slow), pytest.param(6, marks=pytest.mark.deep)])
+def test_combined_limits_keep_their_promises(runs: int) -> None:
+    missing = {("cancelled", causes.MARKED), ("adjusted", causes.ADJUSTED), ("unmarked", causes.RELEASED)}
+    for run in range(EXTRA_RUNS_MAX):
+        if run < runs or missing:
+            missing -= run_permits(derive_seed(f"{runs} runs with permits") + run).keys()
+    assert not missing, "teach `permit_operations` to cause these events"
+
+
+@pytest.mark.parametrize("runs", [pytest.param(2, marks=pytest.mark.slow), pytest.param(20, marks=pytest.mark.deep)])
+def test_no_waiter_for_permits_is_overtaken_or_left_behind(runs: int) -> None:
+    for run in range(runs):
+        run_queues(derive_seed(f"{runs} runs with busy queues") + run)

@@ -152,6 +152,8 @@ def check_coverage(counts: Counter[str], version: int) -> None:
             "requested ListTombstones",
             "requested ClearMarks",
             "requested ListMarks",
+            "requested ClaimPermits",
+            "requested AdjustPermit",
             "marked",
             "unmarked",
             "marks_cleared",

@@ -109,8 +109,8 @@ class Backlog:
         served = [event for event in events if event.kind == "granted" and event.claim in self._waiting]
         self._must_serve = is_batch and not served and not any(event.cause in WAITS_FULFILLED for event in events)
         claims = state.claims.by_number
-        if any(number in scanned for number in (*turns.hopeless, *self._pools.costly)):
-            self._must_serve = False  # reviewing a hopeless claim or searching a pool is a step of the run, too
+        if any(number in scanned for number in (*turns.hopeless, *turns.moved, *self._pools.costly)):
+            self._must_serve = False  # reviewing or moving a claim, or searching a pool is a step of the run, too
         delays = {record.number: None for record in state.tombstones.records() if record.closed_until_ms}
         self.doomed = {
             number: claim.token

@@ -347,7 +347,10 @@ def check_consistent(state: StateMachine) -> None:
 def _frozen_usage(state: StateMachine) -> Any:
     usage = state.marks.usage
     tables = {"": usage.cluster}, usage._by_namespace, usage._by_owner
-    return [{name: (scope.counts, scope.sizes, scope.waiting) for name, scope in table.items()} for table in tables]
+    return [
+        {name: (scope.counts, scope.sizes, scope.waiting, scope.reserved) for name, scope in table.items()}
+        for table in tables
+    ]
 
 
 def _frozen_queues(state: StateMachine) -> Any:
@@ -387,6 +390,7 @@ def _frozen_queues(state: StateMachine) -> Any:
         (namespace, path): (
             list(window.waiting),
             head(window.waiting),
+            window.units - sum(permit.units for permit in window.permits),
             window.waiting_units,
             window.units_by_session,
             list(window.hopeless or ()),

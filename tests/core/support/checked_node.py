@@ -45,6 +45,7 @@ from lessor.transport.feed import encode_event
 from ...support.leases import check_consistent
 from ...support.model.mark_rules import RULES, check_restore
 from ...support.model.mark_steps import Moment, apply_in_steps
+from ...support.model.permit_rules import PERMIT_RULES
 from .first_release import check_first_release_fields
 from .snapshots import to_bytes
 from .timelines import EPOCH_MS
@@ -186,7 +187,7 @@ class CheckedNode:
         outcome, steps = apply_in_steps(self._follower, slot, entry, responding=False)
         for step in steps:
             self.seen.update((event.kind, event.cause) for event in step.events)
-            for rule in RULES:
+            for rule in (*RULES, *PERMIT_RULES):
                 for violation in rule(step):
                     raise AssertionError(f"{rule.__name__}: {violation}, in slot {slot} at {step.command}")
         return outcome.emitted

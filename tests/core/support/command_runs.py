@@ -50,6 +50,7 @@ from lessor.storage.directory import DataDirectory, Identity
 from .checked_node import CLIENT_VERSIONS, CheckedNode
 from .mark_operations import draw_mark_operation
 from .odd_operations import KEY_NAMES, OPERATIONS, PATHS, POOLS, RESOURCE_KINDS, OddOperations
+from .permit_operations import draw_permit_operation
 
 SMALL_LIMITS = {
     "BLOCKERS_MAX": 2, "CLAIMS_MAX": 25, "CLAIMS_SCANNED_PER_WORK": 1, "CLAIMS_SEARCH_MAX": 3,
@@ -103,10 +104,12 @@ class Client:
     sent: deque[Request] = field(default_factory=lambda: deque(maxlen=20))
 
 
-def run_commands(seed: int, version: int, *, has_keys: bool, steps: int, mark_share: float = 0) -> Counter[Any]:
+def run_commands(
+    seed: int, version: int, *, has_keys: bool, steps: int, mark_share: float = 0, permit_share: float = 0
+) -> Counter[Any]:
     """Start at a state version, and raise at the first fault. Return `CheckedNode.seen`.
 
-    `mark_share` of the operations concern the marks of a few names.
+    `mark_share` of the operations concern the marks of a few names, and `permit_share` a few rate limits.
     """
     rng = Random(f"{seed} {version} {has_keys}")
     share = rng.choice((0, 0.15, 0.4))
@@ -118,12 +121,13 @@ def run_commands(seed: int, version: int, *, has_keys: bool, steps: int, mark_sh
         stack.enter_context(mock.patch.multiple(limits, **patched))
         path = Path(stack.enter_context(TemporaryDirectory()))
         directory = stack.enter_context(DataDirectory(path, Identity("test", 1, (1,))))
-        run = _Run(rng, directory, mark_share, has_keys=has_keys)
+        run = _Run(rng, directory, mark_share, permit_share, has_keys=has_keys)
         stack.enter_context(closing(run.node))
         try:
             run.run(version, steps)
         except Exception as error:
-            error.add_note(f"in run_commands({seed}, {version}, {has_keys=}, {steps=}, {mark_share=}), with {patched}")
+            options = f"{has_keys=}, {steps=}, {mark_share=}, {permit_share=}"
+            error.add_note(f"in run_commands({seed}, {version}, {options}), with {patched}")
             error.add_note("\n".join(["the last requests:", *(f"{request!r:.500}" for request in run.recent)]))
             raise
     return run.node.seen
@@ -144,11 +148,19 @@ def run_marks(seed: int) -> Counter[Any]:
     return run_commands(seed, versions.LATEST, has_keys=seed % 2 == 1, steps=400, mark_share=0.7)
 
 
+def run_permits(seed: int) -> Counter[Any]:
+    """Like `run_marks`, with combined limits and adjusted costs."""
+    return run_commands(seed, versions.LATEST, has_keys=seed % 2 == 1, steps=400, permit_share=0.9)
+
+
 class _Run:
-    def __init__(self, rng: Random, directory: DataDirectory, mark_share: float, *, has_keys: bool) -> None:
+    def __init__(
+        self, rng: Random, directory: DataDirectory, mark_share: float, permit_share: float, *, has_keys: bool
+    ) -> None:
         self.recent: deque[Request] = deque(maxlen=5)
         self._rng = rng
         self._mark_share = mark_share
+        self._permit_share = permit_share
         self._operations = OddOperations(rng)
         self._pending: dict[tuple[bytes, int], tuple[Client, Request]] = {}
         key_names = ("admin", *KEY_NAMES, KEY_NAMES[0]) if has_keys else ("",) * CLIENT_COUNT
@@ -200,6 +212,8 @@ class _Run:
             self._send(client, rng.choice(self.recent).operation)
         elif client.sent and rng.random() < 0.06:
             self._send(client, rng.choice(client.sent).operation)
+        elif self._permit_share and rng.random() < self._permit_share:
+            self._send(client, draw_permit_operation(rng, state, client.session))
         elif rng.random() < self._mark_share:
             self._send(client, draw_mark_operation(rng, state))
         else:

@@ -67,7 +67,7 @@ def draw_mark_operation(rng: Random, state: StateMachine) -> Any:
         case "pin":
             return rng.choice((Pin, Unpin, Unpin))(namespace, path, "e1")
         case "quota":
-            return _draw_quota(rng, state, namespace)
+            return draw_quota(rng, state, namespace)
         case "remove":
             return rng.choice((DropNamespace(namespace, force=True), Revoke(rng.choice(KEY_NAMES), b"", ())))
     return _draw_claim(rng, kind, namespace, path)
@@ -106,7 +106,7 @@ def _draw_for_result(rng: Random, state: StateMachine, namespace: str, path: tup
     )
 
 
-def _draw_quota(rng: Random, state: StateMachine, namespace: str) -> Any:
+def draw_quota(rng: Random, state: StateMachine, namespace: str) -> Any:
     """Lift a quota, or set one that is about to be reached."""
     if rng.random() < 0.5:
         name = rng.choice(KEY_NAMES)

@@ -22,10 +22,12 @@ from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
     KEEP,
+    AdjustPermit,
     Amend,
     AttachSession,
     Claim,
     ClaimAny,
+    ClaimPermits,
     Operation,
     Transact,
     Unblock,
@@ -88,6 +90,10 @@ PLAUSIBLE: dict[Any, tuple[Any, ...]] = {
     (ClaimAny, "detached"): (False, False, False, True),
     (ClaimAny, "count"): (1, 1, 2),
     (ClaimAny, "resources"): POOLS,
+    (ClaimPermits, "resources"): tuple(
+        tuple(Resource(name.path, int(Mode.COUNT), 1, 2) for name in pool[-2:]) for pool in POOLS
+    ),
+    (ClaimPermits, "windows_ms"): ((300, 300), (60_000, 300), (1_000, 3_000)),
     (Grant, "namespace"): ("", "default", "default", "n"),
     (Grant, "path"): ((), (), ("a",), ("a", "b"), ("s",)),
     (Search, "text"): ("a", "H1", "host"),
@@ -164,6 +170,8 @@ class OddOperations:
             return []
         if kind is Claim and rng.random() < 0.6:  # otherwise all claims would end up on one path
             return tables["semaphores"].records() if rng.random() < 0.3 else []
+        if kind is AdjustPermit:
+            return tables["marks"].records()
         if kind is Unblock:
             return tables["lapses"].records()
         needs_grant = bool(shapes(kind).keys() & {"token", "tokens", "steps"})

@@ -23,6 +23,7 @@ from ..marks.checkers import (
     OneOfAPool,
     WaitersBehindMarks,
 )
+from ..marks.permits import CombinedLimits, RepeatedRefusals
 from ..marks.results import ReplayedResults
 from ..waiting.checkers import AbsentWaiters, DisturbedWaiters, FreshPermits, PermitQueues, PoolGrants
 from .admission import PromptAdmission
@@ -83,6 +84,8 @@ MARKS: tuple[type[Checker], ...] = (
     DoneOnce,
     ReplayedResults,
     ExactWindows,
+    CombinedLimits,
+    RepeatedRefusals,
     OncePerPeriod,
     OneOfAPool,
     CountedLosses,

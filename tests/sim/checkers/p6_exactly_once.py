@@ -7,8 +7,7 @@ from lessor.core.effects import Send
 from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import (
     Cancel,
-    Claim,
-    ClaimAny,
+    ClaimRequest,
     CloseSession,
     Command,
     Complete,
@@ -94,7 +93,7 @@ class ExactlyOnce(Checker):
         first = self.first_results.get(key)
         if first is None:
             self.first_results[key] = result
-            return int(isinstance(command.operation, Claim | ClaimAny) and isinstance(result, ClaimStatus | Picked))
+            return int(isinstance(command.operation, ClaimRequest) and isinstance(result, ClaimStatus | Picked))
         self.world.mark("a retry that found its stored response")
         if first != result:
             raise self.fail(f"{command} returned {first}, and later {result}")

@@ -9,7 +9,16 @@ from lessor.client.shared.periods import Period, find_period
 from lessor.client.states import LeaseState
 from lessor.core import limits
 from lessor.core.wire import causes, versions
-from lessor.core.wire.commands import FOREVER, Claim, ClaimAny, ClearMarks, CompleteLate, ListMarks, ReadResult
+from lessor.core.wire.commands import (
+    FOREVER,
+    Claim,
+    ClaimAny,
+    ClaimRequest,
+    ClearMarks,
+    CompleteLate,
+    ListMarks,
+    ReadResult,
+)
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus, Denied, NotHeld, Throttled
 
@@ -128,9 +137,9 @@ class MarkApplication(Application):
             return replace(claim, resources=_to_resources(rng.sample(POOL, len(POOL))), wait_ms=0, any_of=True)
         return replace(claim, mark_ms=mark_ms, once=True) if action == "once" else claim
 
-    def _start(self, claim: Claim | ClaimAny, period: Period | None) -> None:
+    def _start(self, claim: ClaimRequest, period: Period | None) -> None:
         client, world, rng = self.client, self.world, self.world.rng
-        kind = "mark" if isinstance(claim, Claim) and claim.mark_ms and not claim.once else "acquire"
+        kind = "mark" if not isinstance(claim, ClaimAny) and claim.mark_ms and not claim.once else "acquire"
         promised_ms = 0 if claim.max_hold_ms else claim.ttl_ms
         op = self._begin(kind, claim.resources[0].path[-1], ttl_ms=promised_ms, wait_ms=claim.wait_ms)
         op.holder = f"c{client.number}#{op.number}"
@@ -146,7 +155,7 @@ class MarkApplication(Application):
         if op.verdict is Verdict.PENDING:
             self.marking[op] = acquire
 
-    def _on_result(self, op: Op, claim: Claim | ClaimAny, period: Period | None, outcome: Any) -> None:
+    def _on_result(self, op: Op, claim: ClaimRequest, period: Period | None, outcome: Any) -> None:
         self.marking.pop(op, None)
         if isinstance(outcome, LeaseRecord):
             op.name = outcome.path[0]

@@ -9,7 +9,7 @@ from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import Loss
 from lessor.core.state.machine import Outcome
 from lessor.core.wire import causes, versions
-from lessor.core.wire.commands import Claim, Release
+from lessor.core.wire.commands import Claim, ClaimPermits, Release
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
 from lessor.core.wire.results import ClaimStatus
@@ -129,7 +129,11 @@ class NothingKeptForMarks(Checker):
             return
         protocol = next(client.protocol for client in self.world.clients if client.number == op.client)
         for item in _list_parts(protocol, without=protocol._pings._stale_held):  # the next pings empty that queue
-            call = self.world.history.acquires.get(item.holder) if isinstance(item, Claim | LeaseRecord) else None
+            call = (
+                self.world.history.acquires.get(item.holder)
+                if isinstance(item, Claim | ClaimPermits | LeaseRecord)
+                else None
+            )
             if call and (isinstance(call.result, ClaimStatus) or (call.succeeded_us and call.result.has_ended)):
                 raise self.fail(f"the client still has {item} for {call}")
 

@@ -12,6 +12,7 @@ from ..checkers.base import Checker
 _BY_EVENT: Final = {
     ("cancelled", causes.ALREADY_MARKED): "a duplicate skipped after a wait",
     ("cancelled", causes.MARKED): "a permit after a wait",
+    ("marked", causes.ADJUSTED): "a cost adjusted",
     ("unmarked", causes.ELAPSED): "a mark that ran out",
     ("unmarked", causes.BROKEN): "a mark cleared",
     ("unmarked", causes.CANCELLED): "a mark withdrawn",
@@ -24,6 +25,7 @@ MARK_SOMETIMES: Final = (
     *_BY_RESULT.values(),
     "a mark across a failover",
     "a result replayed",
+    "a waiter at two rate limits",
 )
 
 
@@ -34,5 +36,7 @@ class MarkCoverage(Checker):
         states = [_BY_EVENT.get((event.kind, event.cause)) for event in outcome.events]
         for state in filter(None, states + [_BY_RESULT.get(type(result)) for _, result in outcome.responses]):
             self.world.mark(state)
+        if any(move.claim.queues.bit_count() > 1 for step in self.world.referee.steps for move in step.moves):
+            self.world.mark("a waiter at two rate limits")
         if isinstance(entry, Lead) and self.world.referee.state.marks:
             self.world.mark("a mark across a failover")

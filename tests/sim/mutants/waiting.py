@@ -226,8 +226,8 @@ def _hopeless_blocks(*_: Any) -> Any:
 
 
 @_wraps(Window, "fits_in_time", "a claim that would fit in time is overtaken", PermitQueues, **PERMITS)
-def _hopeful_overtaken(fits_in_time: Around, self: Window, claim: ClaimRecord) -> Any:
-    return fits_in_time(self, replace(claim, ends_at_ms=claim.since_ms))
+def _hopeful_overtaken(fits_in_time: Around, self: Window, claim: ClaimRecord, resource: Resource) -> Any:
+    return fits_in_time(self, replace(claim, ends_at_ms=claim.since_ms), resource)
 
 
 @_wraps(Claims, "enqueue", "a hopeless claim fails at once", PermitQueues, **PERMITS)
@@ -239,8 +239,8 @@ def _hopeless_fails_early(enqueue: Around, self: Claims, claim: ClaimRecord, wai
 
 
 @_wraps(Claims, "_revive_hopeless", "a cleared permit gives no new hope", PermitQueues, **PERMITS)
-def _hopeless_for_good(*_: Any) -> None:
-    pass
+def _hopeless_for_good(*_: Any) -> Any:
+    return []
 
 
 @_wraps(Window, "estimate_ready_ms", "hopeless claims inflate `retry_after`", PermitQueues, **PERMITS)

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Final
 
 from lessor.client.sansio.records import LeaseRecord
 from lessor.core.state.machine import Outcome
-from lessor.core.wire.commands import ClaimAny, ReportDisconnects
+from lessor.core.wire.commands import ClaimAny, ClaimPermits, ClaimRequest, ReportDisconnects
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Throttled
@@ -127,7 +127,7 @@ class PermitQueues(Checker):
         if not wants_permit(waiter.request) or waiter.is_hopeless or turns.is_withheld(waiter.claim):
             return False
         return not turns.find_fit_ms(waiter.request) and all(
-            turns.is_passed_over(other.claim) or (other.is_hopeless and other.timeout_ms > clock_ms)
+            turns.is_passed_over(other.claim) or (other.must_step_out and other.timeout_ms > clock_ms)
             for other in turns.list_ahead(waiter.request, waiter.claim)
         )
 
@@ -140,18 +140,21 @@ class FreshPermits(Checker):
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)
-        self.given: dict[tuple[str, int], tuple[int, int]] = {}  # the time and the window, by holder and claim
+        self.given: dict[tuple[str, int], tuple[int, ClaimRequest]] = {}  # with the time, by holder and claim
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         for event, request, *_ in self.world.ledger.turns.served:
             if wants_permit(request) and event.claim in self.world.ledger.claims:
-                self.given[event.holder, event.claim] = event.clock_ms, request.mark_ms
+                self.given[event.holder, event.claim] = event.clock_ms, request
 
     def call_ended(self, op: Op) -> None:
         given = self.given.get((op.holder, getattr(op.result, "claim", 0)))
         if given is None or self.world.clocks_slewed:
             return
-        (given_ms, window_ms), client = given, next(each for each in self.world.clients if each.number == op.client)
+        (given_ms, request), client = given, next(each for each in self.world.clients if each.number == op.client)
+        if isinstance(request, ClaimPermits) and len(op.result.permits) < len(request.resources):
+            return  # the client sees that one of them has ended, and gives back the others
+        window_ms = request.mark_ms
         age_ms_max = max(window_ms, ROUND_TRIPS * min(client.protocol._requests.round_trips_ms, default=0))
         if op.result.expires_at_ms != given_ms + window_ms:  # the notice was lost, so the client had to estimate it
             age_ms_max += window_ms

@@ -1,7 +1,8 @@
 """Whose turn it is, by the rules of docs/internals/decisions/0020-waiting.md. The checkers of P7 and P16 ask here.
 
 The model follows the commands and events of the log. It reads the records only where an exhausted budget may have
-postponed the end of a grace or the revival of a hopeless claim.
+postponed the end of a grace or the revival of a hopeless claim. It does not know in which of its queues a claim for
+several permits is, which `permit_rules` checks.
 """
 
 from collections import deque
@@ -13,13 +14,23 @@ from typing import Any, Final, NamedTuple
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import causes, versions
-from lessor.core.wire.commands import FOREVER, PING_FIELD_COUNT, Claim, ClaimAny, Command, ReportDisconnects, Upgrade
+from lessor.core.wire.commands import (
+    FOREVER,
+    PING_FIELD_COUNT,
+    Claim,
+    ClaimAny,
+    ClaimPermits,
+    ClaimRequest,
+    Command,
+    ReportDisconnects,
+    Upgrade,
+)
 from lessor.core.wire.events import Event
 from lessor.core.wire.resources import Mode
 from lessor.core.wire.results import SESSION_EXPIRED, SESSION_STOLEN, Failed, KeepAliveResult, SessionOpened, Throttled
 from lessor.core.wire.traits import SESSIONLESS
 
-from ...support.model.mark_steps import Name, list_names
+from ...support.model.mark_steps import Name, Step, find_limit, list_limits, list_names
 from ..backlog import ENDINGS, SESSION_ENDINGS
 from ..full_model.checkers.view import paths_overlap
 
@@ -60,17 +71,22 @@ def record_executions(state: StateMachine) -> Iterator[list[Execution]]:
 class Waiter:
     claim: int
     session: int
-    request: Claim | ClaimAny
+    request: ClaimRequest
     timeout_ms: int  # on the lease clock, or 0
     is_hopeless: bool = False  # it steps out as soon as it comes first
     is_reviving: bool = False  # it has new hope, but an exhausted budget may have kept it out of its queue
+
+    @property
+    def must_step_out(self) -> bool:
+        """A claim for several permits may lose hope at a limit where it does not wait, and find out only later."""
+        return self.is_hopeless and len(self.request.resources) == 1
 
 
 class Turn(NamedTuple):
     """The circumstances of a grant or a permit."""
 
     event: Event
-    request: Claim | ClaimAny
+    request: ClaimRequest
     is_unresponsive: bool
     ahead: list[int]  # the earlier waiters for an overlapping name that have to be served first
     reviving: list[int]  # more of them, unless the budget was too small to put them back
@@ -83,8 +99,8 @@ class Permit(NamedTuple):
     ends_at_ms: int
 
 
-def wants_permit(request: Claim | ClaimAny) -> bool:
-    return isinstance(request, Claim) and request.mark_ms > 0 and request.resources[0].mode == Mode.COUNT
+def wants_permit(request: ClaimRequest) -> bool:
+    return isinstance(request, Claim | ClaimPermits) and request.mark_ms > 0 and request.resources[0].mode == Mode.COUNT
 
 
 class Turns:
@@ -103,6 +119,7 @@ class Turns:
         self.refusals: list[tuple[Throttled, int]] = []  # those that had nobody ahead, with the exact time to wait
         self.hopeless = {claim for claim, waiter in self.waiters.items() if waiter.is_hopeless or waiter.is_reviving}
         """The waiters that were hopeless at any time in this slot."""
+        self.moved: list[int] = []  # the claims for several permits that have changed queues, once for each time
         self.reached: list[str] = []  # coverage goals
         self.has_discarded = False  # a new leader has discarded evidence
         self.work = 0  # an upper bound on the steps that have no event, apart from those in `PoolWork`
@@ -128,7 +145,7 @@ class Turns:
             if ahead and wants_permit(turn.request) == permits:
                 yield turn.event, ahead[0]
 
-    def list_ahead(self, request: Claim | ClaimAny, claim: int, names: Iterable[Name] = ()) -> list[Waiter]:
+    def list_ahead(self, request: ClaimRequest, claim: int, names: Iterable[Name] = ()) -> list[Waiter]:
         """Return every earlier waiter that competes for these names, by default all that the request lists."""
         is_permit, names = wants_permit(request), names or list_names(request)
         return [
@@ -148,13 +165,14 @@ class Turns:
         waiters = (*self.waiters.values(), *self.removed)
         return {each.claim: tuple(list_names(each.request)) for each in waiters if isinstance(each.request, ClaimAny)}
 
-    def find_fit_ms(self, request: Claim | ClaimAny) -> int:
-        """Return the first time at which a permit fits beside those that have been given."""
-        (name,), (resource,) = list_names(request), request.resources
-        room = resource.limit - resource.count
+    def find_fit_ms(self, request: ClaimRequest) -> int:
+        """Return the first time at which a claim's permits fit beside those that have been given."""
+        room = {limit.name: limit.units_max - limit.cost for limit in list_limits(request)}
         for permit in sorted(self._permits.values(), key=lambda permit: -permit.ends_at_ms):
-            if permit.name == name and (room := room - permit.units) < 0:
-                return permit.ends_at_ms
+            if permit.name in room:
+                room[permit.name] -= permit.units
+                if room[permit.name] < 0:
+                    return permit.ends_at_ms
         return 0
 
     # --- following the log -------------------------------------------------------------------------------------------
@@ -179,6 +197,13 @@ class Turns:
         for event in pending:
             self._follow_event(event)
         self.work += len(self.hopeless)
+
+    def count_moves(self, steps: list[Step]) -> None:
+        for step in steps:
+            self.moved += [
+                claim.claim for _, claim in step.moves if claim.windows_ms and claim.claim in step.before.claims
+            ]
+        self.work += len(self.moved)
 
     def settle(self, state: StateMachine, *, is_exhausted: bool) -> None:
         """Finish a slot. If its budget was exhausted, let the steps that it has not taken remain due."""
@@ -216,7 +241,7 @@ class Turns:
                 self._suspect(session, "a waiter whose connection has closed")
         elif isinstance(result, Throttled):
             ahead = self.list_ahead(operation, FOREVER)
-            if all(self.is_passed_over(waiter.claim) or waiter.is_hopeless for waiter in ahead):
+            if all(self.is_passed_over(waiter.claim) or waiter.must_step_out for waiter in ahead):
                 self.refusals.append((result, self.find_fit_ms(operation) - self._clock_ms))
 
     def _follow_event(self, event: Event, operation: Any = None) -> None:
@@ -228,11 +253,12 @@ class Turns:
             self._review_hopes()
         elif event.kind == "granted":
             self._on_served(event, request, waiter)
-        elif event.kind == "marked" and wants_permit(request):
-            self._on_served(event, request, waiter)
-            name, ends_at_ms = (event.namespace, event.path), event.clock_ms + request.mark_ms
-            self._permits[event.token] = Permit(name, request.resources[0].count, ends_at_ms)
-            self._review_hopes()
+        elif event.cause == causes.ADJUSTED:
+            if old := self._permits.get(event.token):  # unless this is the first slot after a restore
+                self._permits[event.token] = old._replace(units=operation.units)
+                self._review_hopes(may_revive=operation.units < old.units)
+        elif event.kind == "marked":
+            self._on_marked(event, request, waiter)
         elif event.kind == "unmarked":
             if self._permits.pop(event.token, None) and event.cause != causes.ELAPSED:
                 self._review_hopes(may_revive=True)
@@ -246,11 +272,25 @@ class Turns:
         elif event.kind in SESSION_ENDINGS:
             self.grace_ends_ms.pop(event.session, None)
 
-    def _on_served(self, event: Event, request: Claim | ClaimAny, waiter: Waiter | None) -> None:
-        names = [(event.namespace, path) for path in (event.path, *event.others)]
+    def _on_marked(self, event: Event, request: Any, waiter: Waiter | None) -> None:
+        if self.served and self.served[-1].event.claim == event.claim:  # a further permit of the same claim
+            request = self.served[-1].request
+        elif wants_permit(request):
+            self._on_served(event, request, waiter)
+            self.work += len(request.resources) - 1 if waiter else 0
+        if wants_permit(request):
+            name, units, _, window_ms = find_limit(request, event)
+            self._permits[event.token] = Permit(name, units, event.clock_ms + window_ms)
+            self._review_hopes()
+
+    def _on_served(self, event: Event, request: ClaimRequest, waiter: Waiter | None) -> None:
+        is_permit = wants_permit(request)
+        names = list_names(request) if is_permit else [(event.namespace, path) for path in (event.path, *event.others)]
         turn = Turn(event, request, waiter is not None and waiter.session in self.grace_ends_ms, [], [], [])
         self.served.append(turn)
         for other in self.list_ahead(request, event.claim, names):
+            if is_permit and set(list_names(other.request)) - set(names):
+                continue  # it may be waiting for another limit
             if self.is_passed_over(other.claim):
                 turn.absent.extend([] if other.is_hopeless or other.is_reviving else [other])
                 self.reached.append("a waiter overtaken while absent")

@@ -6,8 +6,11 @@ from types import MappingProxyType
 from lessor.core.wire import versions
 from lessor.core.wire.commands import (
     KEEP,
+    AdjustPermit,
     Break,
     Cancel,
+    Claim,
+    ClaimPermits,
     ClearMarks,
     Complete,
     CompleteLate,
@@ -25,6 +28,7 @@ from lessor.core.wire.results import (
     MarkInfo,
     MarkPage,
     NotHeld,
+    PermitInfo,
     Purged,
     Released,
     Throttled,
@@ -71,21 +75,60 @@ class MarksModel(LeaseModel):
         if request.once or not request.mark_ms:
             return super().claim(request, session, strict=strict)
         if resource.count:
-            unit_ends = sorted(mark.ends_at_ms for mark in marks for _ in range(mark.request.resources[0].count))
-            if (excess := len(unit_ends) + resource.count - resource.limit) > 0:
-                return Throttled(unit_ends[excess - 1] - self.clock_ms)
+            return self.claim_permits(request, session, strict=strict)
         if refusal := self.check_claim(request, strict=strict):
             return failed(refusal)
         claim = ModelClaim(self.last_claim + 1, request, request.resources, session.number, 0, False, 0, self.clock_ms)
         is_taken = any(not other.passed_over for other in self.claims_on(namespace, resource.path))
-        if not resource.count and (marks or is_taken):
+        if marks or is_taken:
             return self.denied(claim, self.blockers(claim))
         self.last_claim += 1
         mark = self.set_mark(claim.number, request, session.number)
-        for waiter in () if resource.count else self.waiters(namespace):
+        for waiter in self.waiters(namespace):
             if waiter.request.once and waiter.resources == request.resources:
                 self.end(waiter, "cancelled", "already_marked", notify=True)
         return ClaimStatus(mark.number, GONE, mark.token, mark.ends_at_ms, 0, cause="marked")
+
+    def claim_permits(self, request, session, *, strict):
+        parts = [request]
+        if isinstance(request, ClaimPermits):
+            terms = request.holder, b"", 0, 0, False
+            pairs = zip(request.resources, request.windows_ms, strict=True)
+            parts = [Claim(request.namespace, (item,), *terms, mark_ms=window_ms) for item, window_ms in pairs]
+        waits_ms = []
+        for resource in request.resources:
+            ends = self.list_unit_ends(request.namespace, resource.path)
+            excess = len(ends) + resource.count - resource.limit
+            waits_ms.append(ends[excess - 1] - self.clock_ms if excess > 0 else 0)
+        if any(waits_ms):
+            return Throttled(max(waits_ms), waits_ms.index(max(waits_ms)))
+        if refusal := self.check_claim(request, strict=strict):
+            return failed(refusal)
+        self.last_claim += 1
+        marks = [self.set_mark(self.last_claim, part, session.number) for part in parts]
+        status = ClaimStatus(self.last_claim, GONE, marks[0].token, min(mark.ends_at_ms for mark in marks), 0)
+        return self.report_marks(status, marks)
+
+    def list_unit_ends(self, namespace, path):
+        marks = self.marks_on(namespace, path, Mode.COUNT)
+        return sorted(mark.ends_at_ms for mark in marks for _ in range(mark.request.resources[0].count))
+
+    def describe_permit(self, mark):
+        ends = self.list_unit_ends(mark.namespace, mark.resources[0].path)
+        return PermitInfo(mark.token, len(ends), ends[0] - self.clock_ms if ends else 0)
+
+    def report_marks(self, status, marks):
+        permits = tuple(self.describe_permit(mark) for mark in marks if mark.resources[0].mode == Mode.COUNT)
+        return replace(status, cause="marked", permits=permits if self.version >= versions.COMBINED_LIMITS else ())
+
+    def adjust(self, mark, units):
+        (resource,) = mark.request.resources
+        if not units:
+            self.end_mark(mark, "released")
+        elif units != resource.count:
+            mark.request = replace(mark.request, resources=(replace(resource, count=units),))
+            self.emit("marked", mark, expires_at_ms=mark.ends_at_ms, cause="adjusted")
+        return self.describe_permit(mark)
 
     def set_mark(self, number, request, session):
         self.last_token += 1
@@ -123,6 +166,10 @@ class MarksModel(LeaseModel):
         token = None if self.in_transaction else getattr(operation, "token", None)
         mark = next((mark for mark in self.marks if mark.token == token), None)
         match operation:
+            case ClaimPermits():
+                return self.claim_permits(operation, session, strict=self.strict)
+            case AdjustPermit(namespace, path, _, units):
+                return self.adjust(mark, units) if mark in self.marks_on(namespace, path, Mode.COUNT) else NotHeld()
             case Release() if mark:
                 self.end_mark(mark, "released")
                 return Released()
@@ -162,7 +209,7 @@ class MarksModel(LeaseModel):
 
     def own_claim_status(self, number, session):
         status = super().own_claim_status(number, session)
-        return replace(status, cause="marked") if self.set_by(number, session) else status
+        return self.report_marks(status, marks) if (marks := self.set_by(number, session)) else status
 
     def query(self, query):
         match query:
@@ -184,7 +231,18 @@ def describe(mark):
 
 
 class MarkHistoryGenerator(HistoryGenerator):
+    def permit_operation(self):
+        pick = self.rng.choice
+        if (marks := self.state.marks.records()) and self.rng.random() < 0.5:
+            mark = pick(marks)
+            return AdjustPermit(mark.namespace, pick((mark, pick(marks))).path, mark.token, pick((0, 1, 2, 5)))
+        paths = self.rng.sample(sorted(set(PATHS)), pick((2, 3)))
+        resources = tuple(Resource(path, Mode.COUNT, pick((1, 2)), pick((2, 3))) for path in paths)
+        return ClaimPermits(pick(NAMESPACES), resources, "h", 0, tuple(pick((100, 300, 4000)) for _ in paths))
+
     def any_operation(self):
+        if self.state.header.version >= versions.COMBINED_LIMITS and self.rng.random() < 0.08:
+            return self.permit_operation()
         if self.state.header.version < versions.MARKS or self.rng.random() < 0.6:
             return super().any_operation()
         pick = self.rng.choice

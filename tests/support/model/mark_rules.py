@@ -15,12 +15,34 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import ClaimRecord, Sweep
 from lessor.core.wire import causes, versions
 from lessor.core.wire.access import Right
-from lessor.core.wire.commands import Break, Cancel, Claim, ClaimAny, ClearMarks, DropNamespace, Release, Withdraw
+from lessor.core.wire.commands import (
+    AdjustPermit,
+    Break,
+    Cancel,
+    Claim,
+    ClaimAny,
+    ClaimPermits,
+    ClearMarks,
+    DropNamespace,
+    Release,
+    Withdraw,
+)
 from lessor.core.wire.events import Event
 from lessor.core.wire.resources import MARKER_SUFFIX, Mode
 from lessor.core.wire.results import HELD, TOO_MANY, Cancelled, ClaimStatus, Denied, Failed, Picked, Purged, Throttled
 
-from .mark_steps import Mark, Moment, Name, Step, count_units, is_marked, list_marks, list_names
+from .mark_steps import (
+    Mark,
+    Moment,
+    Name,
+    Step,
+    find_limit,
+    is_marked,
+    list_limits,
+    list_marks,
+    list_names,
+    list_places,
+)
 from .result_rules import check_results
 
 
@@ -28,7 +50,7 @@ def check_lasting(step: Step) -> Iterator[str]:
     """P14: a mark excludes leases and other marks, ends neither early nor late, and is no loss."""
     before, after = step.before, step.after
     for event, marks in step.replay():
-        if event.kind == "granted" or (event.kind == "marked" and not _wants_permit(step.find_request(event))):
+        if event.kind == "granted" or (event.kind == "marked" and not wants_permit(step.find_request(event))):
             if any(is_marked(marks, (event.namespace, path)) for path in (event.path, *event.others)):
                 yield f"{event.path} is {event.kind} for claim {event.claim} although it has a mark"
         elif event.kind == "unmarked" and not _may_end(step, event, marks[event.token]):
@@ -51,7 +73,7 @@ def check_elapsed(step: Step) -> Iterator[str]:
     before, after, operation = step.before, step.after, step.operation
     if before.version < versions.PROMPT_MARK_ENDS or not before.marks:
         return
-    if isinstance(operation, Claim | ClaimAny):
+    if isinstance(operation, Claim | ClaimAny | ClaimPermits):
         for mark in before.marks.values():
             if not mark.units and mark.name in list_names(operation) and before.is_due(mark):
                 yield f"{mark} has run out, but a claim still met it"
@@ -106,7 +128,7 @@ def _may_end(step: Step, event: Event, mark: Mark) -> bool:
             return step.after.is_due(mark)
         case causes.NAMESPACE_DROPPED, operation:
             return operation == DropNamespace(mark.name[0], force=True) or is_dropped(step.before.sweeps, mark)
-        case (causes.RELEASED, Release(token)) | (causes.BROKEN, Break(token)):
+        case (causes.RELEASED, Release(token) | AdjustPermit(_, _, token, 0)) | (causes.BROKEN, Break(token)):
             return token == event.token
         case causes.BROKEN, ClearMarks() as clear:
             return _selects(clear, event.token, mark)
@@ -140,11 +162,12 @@ def _count_work(step: Step) -> int:
     detached = [n for n, claim in after.claims.items() if claim.session != before.claims[n].session]
     unblocked = [block for block in before.blocks if not any(block is other for other in after.blocks)]
     work = len(step.events) + len(detached) + len(unblocked)
+    work += sum(bool(move.claim.windows_ms) for move in step.moves)
     for number, claim in before.claims.items():
         now = after.claims.get(number)
         if claim.pool:  # at most, each event makes it search its names
             work += (len(step.events) + len(unblocked)) * (len(claim.resources) // limits.LOOKUPS_PER_WORK)
-        elif _wants_permit(claim) and (now is None or now.hopeless != claim.hopeless):
+        elif wants_permit(claim) and (now is None or now.hopeless != claim.hopeless):
             work += bool(claim.ends_at_ms) + 2 * (len(before.marks | after.marks) // limits.PERMITS_SCANNED_MAX)
     return work
 
@@ -169,8 +192,8 @@ def check_once(step: Step) -> Iterator[str]:
         is_skipped = isinstance(step.result, ClaimStatus) and step.result.cause == causes.ALREADY_MARKED
         if is_duplicate != is_skipped and (_is_over_limit(step.result) or not isinstance(step.result, Failed)):
             yield f"a claim that is {'a' if is_duplicate else 'no'} duplicate got {step.result}"
-    for claim in _list_settled_waiters(step.after):
-        if claim.mark_ms and not _wants_permit(claim) and is_marked(step.after.marks, *list_names(claim)):
+    for claim in list_settled_waiters(step.after):
+        if claim.mark_ms and not wants_permit(claim) and is_marked(step.after.marks, *list_names(claim)):
             yield f"claim {claim.claim} is a duplicate, but still waits"
 
 
@@ -184,48 +207,51 @@ def check_windows(step: Step) -> Iterator[str]:
     """P16: a permit is given exactly when it fits and its turn has come."""
     before, after, operation = step.before, step.after, step.operation
     elapsed_ms = after.clock_ms if before.version >= versions.PROMPT_MARK_ENDS else 0
-    waiting = {number: claim for number, claim in before.claims.items() if _wants_permit(claim)}
+    waiting = {number: claim for number, claim in before.claims.items() if wants_permit(claim)}
     for event, marks in step.replay():
         waiting.pop(event.claim, None)
-        if event.kind == "marked" and _wants_permit(request := step.find_request(event)):
-            if not _fits(marks, request, elapsed_ms) or after.is_paused:
+        if event.kind == "marked" and wants_permit(request := step.find_request(event)):
+            if not find_limit(request, event).fits(marks, elapsed_ms) or after.is_paused:
                 yield f"claim {event.claim} got a permit for {request.resources}, which does not fit"
-            ahead = [waiting[number] for number in _list_queue(after, waiting, request) if number < event.claim]
+            if event.path != request.resources[0].path:
+                continue
+            # Wherever these wait, it is in one of this claim's queues. `permit_rules` checks the other waiters.
+            ahead = [claim for claim in waiting.values() if set(list_names(claim)) <= set(list_names(request))]
+            ahead = [claim for claim in ahead if claim.claim < event.claim and _is_queued(after, claim)]
             ahead = [after.claims.get(claim.claim, claim) for claim in ahead]  # it may have left, or been amended
             ahead = [claim for claim in ahead if claim.claim in after.claims or not _is_passed_over(before, claim)]
-            if any(not _is_hopeless(before, marks, claim, elapsed_ms) for claim in ahead):
+            if any(not is_hopeless(before, marks, claim, elapsed_ms) for claim in ahead):
                 yield f"claim {event.claim} got a permit out of turn"
     if after.is_paused:
         return
-    for claim in filter(_wants_permit, _list_settled_waiters(after)):
-        is_first = (
-            _list_queue(after, after.claims, claim)[:1] == [claim.claim] and claim.session not in after.unresponsive
-        )
-        if claim.hopeless and claim.ends_at_ms > after.clock_ms and not _is_hopeless(after, after.marks, claim):
+    for claim in filter(wants_permit, list_settled_waiters(after)):
+        awaited = list_places(claim)[-1]  # at its other places, it only keeps room
+        is_first = find_first(after, awaited.name) == claim.claim and claim.session not in after.unresponsive
+        if claim.hopeless and claim.ends_at_ms > after.clock_ms and not is_hopeless(after, after.marks, claim):
             yield f"claim {claim.claim} is out of its queue although it can fit in time"
-        if is_first and _fits(after.marks, claim):
+        if is_first and awaited.fits(after.marks):
             yield f"claim {claim.claim} waits for a permit that fits"
-    if isinstance(step.result, Throttled) and not _list_queue(before, before.claims, operation):
+    if not isinstance(step.result, Throttled):
+        return
+    blamed = list_limits(operation)[step.result.index]
+    if not find_first(before, blamed.name) and blamed.fits(before.marks, elapsed_ms):
+        yield f"a claim was refused for {blamed}, in which it fits"
+    if not any(find_first(before, name) for name in list_names(operation)):
         retry_ms = before.clock_ms + step.result.retry_after_ms
         is_exact = step.result.retry_after_ms > 1 and len(before.marks) <= limits.PERMITS_SCANNED_MAX
-        if _fits(before.marks, operation, elapsed_ms):
-            yield f"{operation.resources} was refused although it fits"
-        elif not _fits(before.marks, operation, retry_ms) or (
-            is_exact and _fits(before.marks, operation, retry_ms - 1)
-        ):
+        if not _fits(before.marks, operation, retry_ms) or (is_exact and blamed.fits(before.marks, retry_ms - 1)):
             yield f"{retry_ms} ms is not the first time at which {operation.resources} fits"
 
 
-def _wants_permit(claim: Any) -> bool:
+def wants_permit(claim: Any) -> bool:
     return claim.mark_ms > 0 and claim.resources[0].mode == Mode.COUNT
 
 
 def _fits(marks: dict[int, Mark], claim: Any, at_ms: int = 0) -> bool:
-    (resource,), left = claim.resources, {token: mark for token, mark in marks.items() if mark.ends_at_ms > at_ms}
-    return count_units(left, *list_names(claim)) + resource.count <= resource.limit
+    return all(limit.fits(marks, at_ms) for limit in list_limits(claim))
 
 
-def _is_hopeless(moment: Moment, marks: dict[int, Mark], claim: ClaimRecord, elapsed_ms: int = 0) -> bool:
+def is_hopeless(moment: Moment, marks: dict[int, Mark], claim: ClaimRecord, elapsed_ms: int = 0) -> bool:
     has_deadline = moment.version >= versions.HOPELESS_PERMITS and claim.ends_at_ms > 0
     return has_deadline and not _fits(marks, claim, max(claim.ends_at_ms, elapsed_ms))
 
@@ -234,16 +260,17 @@ def _is_passed_over(moment: Moment, claim: ClaimRecord) -> bool:
     return claim.session in moment.absent and not (claim.token or claim.watermark)
 
 
-def _list_queue(moment: Moment, claims: dict[int, ClaimRecord], like: Any) -> list[int]:
-    queued = [
-        claim
-        for claim in claims.values()
-        if _wants_permit(claim) and not (_is_passed_over(moment, claim) or claim.hopeless)
-    ]
-    return [claim.claim for claim in queued if list_names(claim) == list_names(like)]
+def _is_queued(moment: Moment, claim: ClaimRecord) -> bool:
+    return wants_permit(claim) and not (_is_passed_over(moment, claim) or claim.hopeless)
 
 
-def _list_settled_waiters(moment: Moment) -> list[ClaimRecord]:
+def find_first(moment: Moment, name: Name) -> int:
+    """Return the first claim in a rate limit's queue, or 0."""
+    queued = (claim for claim in moment.claims.values() if _is_queued(moment, claim) and name in list_names(claim))
+    return next((claim.claim for claim in queued if any(place.name == name for place in list_places(claim))), 0)
+
+
+def list_settled_waiters(moment: Moment) -> list[ClaimRecord]:
     """Return the waiters that neither unfinished work nor the return of their sessions will visit."""
     return [
         claim
@@ -257,10 +284,11 @@ def _list_settled_waiters(moment: Moment) -> list[ClaimRecord]:
 def check_waiters(step: Step) -> Iterator[str]:
     """P7: waiters are served in order and none is left behind, except those of unresponsive sessions."""
     before, after = step.before, step.after
-    for claim in _list_settled_waiters(after):
-        is_excused = claim.session in after.unresponsive and not claim.watermark
+    for claim in list_settled_waiters(after):
+        if wants_permit(claim) or (claim.session in after.unresponsive and not claim.watermark):
+            continue
         free = [name for name in list_names(claim) if _is_free(after, name, claim.claim)]
-        if not (_wants_permit(claim) or is_excused) and len(free) >= after.counts[claim.claim]:
+        if len(free) >= after.counts[claim.claim]:
             yield f"claim {claim.claim} waits although its names are free"
     for event in step.events:
         waiter = before.claims.get(event.claim)
@@ -309,7 +337,7 @@ def _overlaps(claim: Any, name: Name) -> bool:
 
 
 def _list_lease_claims(moment: Moment) -> list[ClaimRecord]:
-    return [c for c in moment.claims.values() if not (c.watermark or _is_passed_over(moment, c) or _wants_permit(c))]
+    return [c for c in moment.claims.values() if not (c.watermark or _is_passed_over(moment, c) or wants_permit(c))]
 
 
 def _is_free(moment: Moment, name: Name, waiter: int = 0) -> bool:
@@ -321,7 +349,7 @@ def _is_free(moment: Moment, name: Name, waiter: int = 0) -> bool:
 def check_quotas(step: Step) -> Iterator[str]:
     """Marks count against the limits of the cluster, their namespace and their key, but leave reserves in them."""
     after, claim = step.after, step.operation
-    if not isinstance(claim, Claim):
+    if not isinstance(claim, Claim | ClaimPermits):
         return
     is_admitted = any(event.claim > step.before.last_claim for event in step.events)
     refusal = step.result.details[0].kind if _is_over_limit(step.result) else ""
@@ -333,16 +361,19 @@ def check_quotas(step: Step) -> Iterator[str]:
         if mark.claim <= step.before.last_claim
     ]
     records = marks + [
-        ("permit" if _wants_permit(other) else "lease", other.namespace, other.owner)
+        ("permit" if wants_permit(other) else "lease", other.namespace, other.owner)
         for number, other in after.claims.items()
         if number <= step.before.last_claim
+        for _ in range(len(other.windows_ms) or 1)
     ]
+    # In the cluster, a waiter's first permit counts against the limit on claims instead.
+    reserved = ["permit" for n, other in after.claims.items() if n in step.before.claims for _ in other.windows_ms[1:]]
     in_namespace = [use for use, namespace, _ in records if namespace == claim.namespace]
     if refusal:  # a lock delay may be what fills it
         in_namespace += ["lease" for block in after.blocks if block.namespace == claim.namespace]
     quota = after.rules[step.owner].quota.claims if step.owner in after.rules else 0
     for kind, limit, uses in (
-        ("marks", limits.MARKS_MAX if claim.mark_ms else 0, [use for use, *_ in marks]),
+        ("marks", limits.MARKS_MAX if claim.mark_ms else 0, [use for use, *_ in marks] + reserved),
         ("marks_in_namespace", after.claims_max.get(claim.namespace, 0), in_namespace),
         ("marks_of_key", quota, [use for use, _, owner in records if owner == step.owner]),
     ):
@@ -352,7 +383,7 @@ def check_quotas(step: Step) -> Iterator[str]:
 
 
 def has_room(claim: Claim, limit: int, uses: list[str], version: int) -> bool:
-    if version < versions.RESERVES or _wants_permit(claim):
+    if version < versions.RESERVES or wants_permit(claim):
         reserve, yielding = 0, ()
     elif claim.once:
         reserve, yielding = ceil(limit / 10), ("permit",)
@@ -367,7 +398,7 @@ def has_room(claim: Claim, limit: int, uses: list[str], version: int) -> bool:
 def check_rights(step: Step) -> Iterator[str]:
     """A restricted key sets and clears marks only where it could hold and break leases."""
     for event in step.events:
-        if event.kind in ("marked", "extended"):
+        if event.kind in ("marked", "extended", "adjusted"):
             claim = step.before.claims.get(event.claim)
             owner, right = step.owner if claim is None or claim.token else claim.owner, Right.HOLD
         elif event.kind == "unmarked" and event.cause in (causes.RELEASED, causes.BROKEN):

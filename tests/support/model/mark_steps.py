@@ -7,15 +7,16 @@ copied, so the checks do not depend on the indexes of the code that they judge.
 from collections.abc import Iterator
 from copy import copy
 from dataclasses import dataclass, replace
+from fractions import Fraction
 from typing import Any, NamedTuple
 
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.records import ClaimRecord
-from lessor.core.wire import versions
+from lessor.core.wire import causes, versions
 from lessor.core.wire.commands import Claim, Command, Complete, CompleteLate, ReadResult, Release
 from lessor.core.wire.entries import Batch, Entry
 from lessor.core.wire.events import Event, expand_runs
-from lessor.core.wire.results import Completed, Released, StoredResult, Transacted
+from lessor.core.wire.results import ClaimStatus, Completed, Released, StoredResult, Transacted
 
 Name = tuple[str, tuple[str, ...]]
 """A namespace and a path."""
@@ -58,6 +59,47 @@ def count_units(marks: dict[int, Mark], name: Name) -> int:
 
 def list_names(claim: Any) -> list[Name]:
     return [(claim.namespace, resource.path) for resource in claim.resources]
+
+
+class Limit(NamedTuple):
+    """What a claim for marks asks of one name."""
+
+    name: Name
+    cost: int
+    units_max: int
+    window_ms: int
+
+    @property
+    def rank(self) -> tuple[Fraction, Name]:
+        """Lower for a stricter limit, which admits fewer such claims per unit of time."""
+        return Fraction(self.units_max, self.cost * self.window_ms), self.name
+
+    def fits(self, marks: dict[int, Mark], at_ms: int = 0) -> bool:
+        used = sum(mark.units for mark in marks.values() if mark.name == self.name and mark.ends_at_ms > at_ms)
+        return used + self.cost <= self.units_max
+
+
+def list_limits(claim: Any) -> list[Limit]:
+    windows_ms = getattr(claim, "windows_ms", ()) or [claim.mark_ms] * len(claim.resources)
+    pairs = zip(claim.resources, windows_ms, strict=True)
+    return [Limit((claim.namespace, item.path), item.count, item.limit, window_ms) for item, window_ms in pairs]
+
+
+def find_limit(claim: Any, event: Event) -> Limit:
+    return next(limit for limit in list_limits(claim) if limit.name == (event.namespace, event.path))
+
+
+def list_places(claim: ClaimRecord) -> list[Limit]:
+    """Return the limits in whose queues a waiter stands unless it is hopeless, strictest first."""
+    places = [limit for bit, limit in enumerate(list_limits(claim)) if claim.queues & 2**bit or not claim.windows_ms]
+    return sorted(places, key=lambda limit: limit.rank) if places[1:] else places
+
+
+class Move(NamedTuple):
+    """A waiter for permits has arrived, changed queues, stepped out or stepped back in. No event shows where it is."""
+
+    revision: int
+    claim: ClaimRecord
 
 
 class Moment:
@@ -106,7 +148,9 @@ class Step:
     command: Command | None = None
     result: Any = None
     is_tick: bool = False  # the start of a batch, where deadlines fire
-    events: tuple[Event, ...] = ()  # a repeated "marked" is called "extended" here
+    events: tuple[Event, ...] = ()  # a repeated "marked" is called "extended" or "adjusted" here
+    moves: tuple[Move, ...] = ()
+    notices: tuple[ClaimStatus, ...] = ()  # of the whole entry
 
     @property
     def operation(self) -> Any:
@@ -148,6 +192,9 @@ class Step:
             mark = marks[event.token]
             ends_at_ms = max(mark.ends_at_ms, event.clock_ms + self.operation.ttl_ms)
             return marks | {event.token: mark._replace(ends_at_ms=ends_at_ms)}
+        if event.kind == "adjusted":
+            mark = marks[event.token]
+            return marks | {event.token: mark._replace(units=getattr(self.operation, "units", mark.units))}
         if event.kind != "marked":
             return marks
         request = self.find_request(event)
@@ -155,12 +202,9 @@ class Step:
             session, owner = 0 if request.token else request.session, request.owner
         else:
             session, owner = self.command.session, self.owner
-        name, ends_at_ms = (event.namespace, event.path), event.clock_ms + request.mark_ms
-        return marks | {
-            event.token: self._add_result(
-                Mark(name, request.resources[0].count, ends_at_ms, event.claim, session, owner)
-            )
-        }
+        name, units, _, duration_ms = find_limit(request, event)
+        mark = Mark(name, units, event.clock_ms + duration_ms, event.claim, session, owner)
+        return marks | {event.token: self._add_result(mark)}
 
     def _add_result(self, mark: Mark) -> Mark:
         if mark.units or not isinstance(self.result, Completed):
@@ -174,14 +218,17 @@ def apply_in_steps(state: StateMachine, slot: int, entry: Entry, **options: bool
     start, execute = Moment(state), state._execute
     is_tick = isinstance(entry, Batch) and entry.term == state.header.term
     steps: list[Step] = []
+    moves: list[Move] = []
 
     def cut(*command_and_result: Any) -> None:
         before = steps[-1].after if steps else start
         steps.append(Step(before, Moment(state), *command_and_result, is_tick=is_tick and not steps))
+        steps[-1].moves = tuple(moves)
+        moves.clear()
 
     def observe(command: Command, responding: bool) -> Any:  # noqa: FBT001
         progress = state.revision, state.header.grant_from
-        if not steps or (steps[-1].after.revision, steps[-1].after.grant_from) != progress:
+        if not steps or moves or (steps[-1].after.revision, steps[-1].after.grant_from) != progress:
             cut()  # the deadlines have fired, or elapsed marks were in the command's way
         session = state.open_sessions.get(command.session)
         was_answered = session is not None and command.number in session.replies
@@ -200,19 +247,27 @@ def apply_in_steps(state: StateMachine, slot: int, entry: Entry, **options: bool
         resume()
         cut()
 
+    def observe_enqueue(claim: ClaimRecord) -> None:
+        enqueue(claim)
+        moves.append(Move(state.revision, copy(claim)))
+
+    enqueue, state.marks.enqueue = state.marks.enqueue, observe_enqueue
     on_return, resume = state.open_sessions.on_return, state._absences.resume
     state._execute, state.open_sessions.on_return, state._absences.resume = observe, observe_return, observe_moves
     try:
         outcome = state.apply(slot, entry, **options)
     finally:
-        del state._execute, state._absences.resume
+        del state._execute, state._absences.resume, state.marks.enqueue
         state.open_sessions.on_return = on_return
-    if not steps or steps[-1].after.revision != state.revision:
+    if not steps or moves or steps[-1].after.revision != state.revision:
         cut()
     events = list(expand_runs(outcome.emitted))
     for step in steps:
+        step.notices = tuple(notice.status for notice in outcome.notices)
         step.events = tuple(
-            replace(event, kind="extended") if event.kind == "marked" and event.token in step.before.marks else event
+            replace(event, kind="adjusted" if event.cause == causes.ADJUSTED else "extended")
+            if event.kind == "marked" and event.token in step.before.marks
+            else event
             for event in events
             if step.before.revision < event.revision <= step.after.revision
         )
