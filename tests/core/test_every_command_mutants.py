@@ -1,6 +1,8 @@
 """Mutation tests: the quick run of every command must catch each of these faults, which need an odd argument."""
 
 from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
 from typing import Any
 from unittest import mock
 
@@ -12,16 +14,18 @@ from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.state import transactions
 from lessor.core.state.access import NO_RULE, AccessControl
 from lessor.core.state.claims import Claims
+from lessor.core.state.mark_commands import MarkCommands
 from lessor.core.state.mark_results import MarkResults
 from lessor.core.state.pins import Pins
 from lessor.core.state.queries.timelines import TimelineQueries
 from lessor.core.wire import compat
 from lessor.core.wire.access import RULES_NAMESPACE
-from lessor.core.wire.commands import Claim, ClearMarks, Describe, ReadResult
+from lessor.core.wire.commands import AdjustPermit, Claim, ClaimPermits, ClearMarks, Describe, ReadResult
 
 from ..sim.swarm import MUTANTS as SIMULATOR_MUTANTS
 from ..support.seeds import derive_seed, search_order
-from .support.command_runs import run_every_version, run_marks
+from .support.command_runs import run_every_version, run_marks, run_permits
+from .support.permit_runs import run_queues
 
 pytestmark = pytest.mark.mutants
 
@@ -83,9 +87,9 @@ def test_a_mutant_is_caught(
     assert error in (caught.type, type(caught.value.__cause__))
 
 
-def assert_breaks_rule(rule: str, likely_seed: int | None = None) -> None:
+def assert_breaks_rule(rule: str, likely_seed: int | None = None, run: Callable[[int], Any] = run_marks) -> None:
     with pytest.raises(AssertionError, match=f"^{rule}: "):
-        list(map(run_marks, search_order(range(100), likely_seed)))
+        list(map(run, search_order(range(100), likely_seed)))
 
 
 @pytest.mark.parametrize(
@@ -143,3 +147,77 @@ def test_marking_without_the_right_is_caught() -> None:
 def test_clearing_without_the_right_is_caught() -> None:
     with mock.patch.dict(permissions.DECLARATIONS, {ClearMarks: lambda *_: ()}):
         assert_breaks_rule("check_rights")
+
+
+@pytest.mark.parametrize(
+    ("name", "rule"),
+    [
+        ("one_permit_given", "check_all_or_nothing"),
+        ("one_window_for_all", "check_lasting"),
+        ("combined_out_of_turn", "check_(windows|places)"),
+        ("combined_starves", "check_places"),
+        ("waits_in_every_queue", "check_(windows|places)"),
+        ("postponed_move_lost", "check_(windows|elapsed)"),
+        ("combined_never_hopeless", "check_hope"),
+        ("cost_never_rises", "check_adjustments"),
+        ("elapsed_permit_adjusted", "check_adjustments"),
+        ("usage_too_low", "check_usage"),
+    ],
+)
+def test_a_simulator_mutant_of_permits_is_caught(name: str, rule: str) -> None:
+    with SIMULATOR_MUTANTS[name].patched():
+        assert_breaks_rule(rule, LIKELY_SEEDS.get(name), run_queues)
+
+
+def nothing_postponed(original: Callable[..., Any], self: Claims, *args: Any, **options: Any) -> Any:
+    grant_from, result = self._context.header.grant_from, original(self, *args, **options)
+    self._context.header.grant_from = grant_from
+    return result
+
+
+def only_the_first_limit(serve: Callable[..., Any], self: Claims, claim: Any, resources: Any) -> Any:
+    return serve(self, claim, resources[:1] if claim.windows_ms else resources)
+
+
+def other_queues_forgotten(revive: Callable[..., Any], *args: Any) -> Any:
+    return revive(*args)[:0]
+
+
+def combined_claim_skipped(reconsider: Callable[..., Any], self: Claims, claim: Any) -> Any:
+    return claim.windows_ms or reconsider(self, claim)
+
+
+def counted_as_one(check: Callable[..., Any], self: Claims, operation: Any, claims_max: int) -> Any:
+    if isinstance(operation, ClaimPermits):
+        operation = replace(operation, resources=operation.resources[:1])
+    return check(self, operation, claims_max)
+
+
+def name_ignored(adjust: Callable[..., Any], self: MarkCommands, operation: AdjustPermit) -> Any:
+    return adjust(self, replace(operation, path=(self._marks.record(operation.token) or operation).path))
+
+
+LEFT_WAITING = "check_(windows|elapsed|hope)"
+PERMIT_MUTANTS = {
+    "move_beyond_the_budget": (Claims, "_advance", nothing_postponed, LEFT_WAITING),
+    "longer_timeout": (Claims, "amend", nothing_postponed, LEFT_WAITING),
+    "end_of_the_pause": (Claims, "end_block", nothing_postponed, LEFT_WAITING),
+    "waiter_leaves": (Claims, "_serve_behind", only_the_first_limit, LEFT_WAITING),
+    "new_hope": (Claims, "_revive_hopeless", other_queues_forgotten, LEFT_WAITING),
+    "session_returns": (Claims, "reconsider", combined_claim_skipped, LEFT_WAITING),
+    "permits_in_a_quota": (Claims, "_check_quotas", counted_as_one, "check_quotas"),
+    "token_of_another_name": (MarkCommands, "adjust", name_ignored, "check_adjustments"),
+}
+
+
+@pytest.mark.parametrize("name", PERMIT_MUTANTS)
+def test_a_mutant_of_permits_is_caught(name: str) -> None:
+    owner, method, around, rule = PERMIT_MUTANTS[name]
+    with mock.patch.object(owner, method, autospec=True, side_effect=partial(around, getattr(owner, method))):
+        assert_breaks_rule(rule, LIKELY_SEEDS.get(name), run_queues)
+
+
+@pytest.mark.parametrize("kind", [ClaimPermits, AdjustPermit])
+def test_using_a_limit_without_the_right_is_caught(kind: type) -> None:
+    with mock.patch.dict(permissions.DECLARATIONS, {kind: lambda *_: ()}):
+        assert_breaks_rule("check_rights", 1, run_permits)

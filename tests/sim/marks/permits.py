@@ -80,9 +80,10 @@ class PermitApplication(MarkApplication):
             )
         elif isinstance(outcome, ClaimStatus) and len(outcome.permits) == len(claim.resources):
             for resource, info in zip(claim.resources, outcome.permits, strict=True):
-                for _ in range(rng.choice((0, 0, 1, 2))):
+                after_ms = rng.uniform(1, 300)
+                for _ in range(rng.choice((0, 0, 1, 2))):  # a retry of the first could undo the second
                     request = AdjustPermit(NAMESPACE, resource.path, info.token, rng.choice((0, 1, 1, 2, 5)))
-                    self._later(rng.uniform(1, 300), self._adjust, request)
+                    self._later(after_ms, self._adjust, request)
 
     def _adjust(self, request: AdjustPermit) -> None:
         if not self.draining:
