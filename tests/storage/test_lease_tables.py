@@ -16,7 +16,16 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import RECORD_KINDS, ClaimRecord, SessionRecord, StateHeader
 from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
-from lessor.core.wire.commands import Claim, ClaimAny, Command, OpenSession, Release, ReportDisconnects, Upgrade
+from lessor.core.wire.commands import (
+    Claim,
+    ClaimAny,
+    Command,
+    Complete,
+    OpenSession,
+    Release,
+    ReportDisconnects,
+    Upgrade,
+)
 from lessor.core.wire.entries import Batch, Lead, Members, Voter
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus
@@ -189,6 +198,22 @@ def test_marks_and_the_claims_for_them_survive_a_restart(directory: DataDirector
         tables.save(leases.state)
     state = load(directory)
     assert (len(state.marks), state.waiting, state.snapshot()) == (2, 1, leases.state.snapshot())
+
+
+@on_each_store
+def test_a_result_survives_a_restart_beside_a_mark_from_before_the_migration(directory: DataDirectory) -> None:  # P15
+    with directory.open_lease_tables() as tables:
+        leases = StateDriver(tables.load())
+        leases.lead()
+        session = leases.session()
+        leases.batch(Command(0, 0, 0, 0, Upgrade(versions.MARKS, 77)))
+        leases.execute(session, mark("old"))
+        tables.save(leases.state)
+        leases.batch(Command(0, 0, 0, 0, Upgrade(versions.STORED_RESULTS, 77)))
+        leases.execute(session, Complete(leases.execute(session, once("e")).token, 0, 0, "", bytes(32), b"b\xff"))
+        tables.save(leases.state)
+    stored = [(record.fingerprint, record.result) for record in load(directory).marks.records()]
+    assert stored == [(b"", b""), (bytes(32), b"b\xff")]
 
 
 @on_each_store

@@ -149,6 +149,12 @@ def once_for_a_new_event(client: lessor.Client) -> Callable[[], object]:
     return client.once(lambda: ("x", next(events)), keep=600, ttl=600, timeout=60)(lambda: None)
 
 
+def once_with_a_result(client: lessor.Client) -> Callable[[], object]:
+    events = itertools.count()
+    once = client.once(lambda: ("x", next(events)), keep=600, ttl=600, timeout=60, replay=True, fingerprint=lambda: 1)
+    return once(lambda: [1])
+
+
 def permit_in_with(client: lessor.Client) -> Callable[[], object]:
     limit = client.rate_limit("x", 10_000, per=600, timeout=60)
 
@@ -174,6 +180,7 @@ def workers_in_with(client: lessor.Client) -> Callable[[], object]:
         one_of_a_pool,
         pytest.param(wait_for_a_full_pool, marks=leaves_sockets_to_the_collector),
         once_for_a_new_event,
+        once_with_a_result,
         permit_in_with,
         workers_in_with,
         lease_in_with,

@@ -61,6 +61,17 @@ def test_no_lease_expires_while_results_wait_to_be_sent():
     assert not client.protocol._callbacks
 
 
+def test_a_result_that_finds_no_room_is_reported(monkeypatch, caplog):
+    world = World()
+    client = world.client()
+    lease = finished(world, ask(client, once("e"))).lease
+    monkeypatch.setattr(limits, "STATE_BYTES_MAX", 1)
+    completion = finished(world, complete(client, lease)).value
+    completion.stop_waiting()
+    assert f"its result is not stored: {completion.result_problem}: " in caplog.text
+    assert finished(world, fetch(client)).value.size == 0
+
+
 def test_a_cluster_that_turns_out_to_be_too_old_still_gets_the_mark():
     world = World(version=versions.STORED_RESULTS - 1)
     leader, client = world.service.gateways[1], world.client()

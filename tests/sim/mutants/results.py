@@ -1,7 +1,7 @@
 """Mutants of the fingerprints and results of `once`."""
 
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.shared import stored_results
@@ -18,6 +18,8 @@ from ..marks.checkers import DoneOnce, LastingMarks
 from ..marks.results import ReplayedResults
 from ..replacement import RESTORED
 from .marks import Around, _wraps
+
+SLOW_WORK: Final = {"hold_ms": 1_500, "ttls_ms": (300,)}
 
 
 @_wraps(MarkResults, "_fill", "a mark is set without its result", LastingMarks)
@@ -40,7 +42,7 @@ def _result_dropped(*_: Any) -> Any:
     return failed(TOO_MANY, "state_full", 1)
 
 
-@_wraps(StateMachine, "_complete_late", "a late call replaces the first result", LastingMarks)
+@_wraps(StateMachine, "_complete_late", "a late call replaces the first result", LastingMarks, **SLOW_WORK)
 def _result_replaced(complete: Around, self: StateMachine, operation: CompleteLate, session: Any) -> Any:
     result = complete(self, operation, session)
     if isinstance(result, Denied) and self.marks.find(operation.namespace, operation.path):
@@ -79,7 +81,7 @@ def _restore_drops_results(build: Around, state: StateMachine, *args: Any, **kwa
     return build(copy, *args, **kwargs)
 
 
-@_wraps(LeaseRecord, "make_release", "the release of a lost lease omits its result", ReplayedResults)
+@_wraps(LeaseRecord, "make_release", "the release of a lost lease omits its result", ReplayedResults, **SLOW_WORK)
 def _result_unsent(make_release: Around, self: LeaseRecord) -> Any:
     return make_release(replace(self, result=b"") if self.loss else self)
 
