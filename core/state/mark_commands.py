@@ -5,11 +5,12 @@ Labels such as P15 refer to docs/reference/guarantees.md.
 
 from .. import limits
 from ..wire import causes, versions
-from ..wire.commands import AdjustPermit, Claim, ClaimPermits, ClearMarks
+from ..wire.commands import FOREVER, AdjustPermit, Claim, ClaimPermits, ClearMarks
 from ..wire.results import COUNT_TOO_LARGE, GONE, TOO_MANY, ClaimStatus, Failed, NotHeld, Purged, Result, Throttled
 from .claims import Claims, deny_for_mark
 from .context import Context, failed
 from .namespaces import Namespaces
+from .permit_queues import list_queued
 from .records import ClaimRecord, MarkRecord
 from .reserves import DONE_MARKS, rank_operation
 from .sessions import Session
@@ -96,10 +97,19 @@ class MarkCommands:
         for resource, duration_ms in zip(claim.resources, durations, strict=True):
             window = self._marks.window(claim.namespace, resource.path)
             at_ms = window.estimate_ready_ms(resource, duration_ms, now_ms, passed_over, knows_timeouts=knows_timeouts)
+            if (first := self._claims.record(passed_over.head(window.waiting))) and first.windows_ms:
+                at_ms = max(at_ms, self._estimate_departure_ms(first))
             estimates.append((not window.is_ready(header.last_claim + 1, resource, passed_over), at_ms))
         _, ready_ms = slowest = max(estimates)
         wait_ms = max(ready_ms, self._tombstones.all_blocked_until_ms) - now_ms
         return Throttled(min(max(1, wait_ms), limits.MARK_MS_MAX), estimates.index(slowest))
+
+    def _estimate_departure_ms(self, waiter: ClaimRecord) -> int:
+        """Return until when a claim for several permits keeps its places, even at the limits that have room."""
+        times_ms = [
+            self._marks.window(waiter.namespace, item.path).estimate_room_ms(item) for item in list_queued(waiter)
+        ]
+        return min(max(times_ms), waiter.ends_at_ms or FOREVER)
 
     def adjust(self, operation: AdjustPermit) -> Result:
         """Record what a call really cost. The work has been done, so the limit cannot refuse it (P16)."""

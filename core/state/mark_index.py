@@ -80,6 +80,21 @@ class Window:
             return True, 0
         return sum(map(attrgetter("units"), islice(permits, ending))) >= excess, ending
 
+    def estimate_room_ms(self, resource: Resource) -> int:
+        """Return when a claim would fit if nobody were waiting, or 0 if it does now."""
+        excess = self.units + resource.count - resource.limit
+        return self._find_end_ms(self._sum_first_units(excess), excess) if excess > 0 else 0
+
+    def _sum_first_units(self, excess: int) -> list[int]:
+        scanned = min(limits.PERMITS_SCANNED_MAX, max(0, excess))
+        return list(accumulate(map(attrgetter("units"), islice(self.permits, scanned))))
+
+    def _find_end_ms(self, freed: list[int], excess: int) -> int:
+        """Return when `excess` units will have ended, given the running totals of the first permits."""
+        if (index := bisect.bisect_left(freed, excess)) == len(freed):
+            index = min(len(self.permits), index + excess - freed[-1]) - 1  # late enough, at one unit for each permit
+        return self.permits[index].ends_at_ms
+
     def estimate_ready_ms(
         self, resource: Resource, duration_ms: int, now_ms: int, passed_over: PassedOver, *, knows_timeouts: bool
     ) -> int:
@@ -89,19 +104,16 @@ class Window:
         are assumed to have the same limit and duration, and to use every unit as soon as it is free. With
         `knows_timeouts`, those of the first `WAITERS_COUNTED_MAX` that would time out before their turn are left out.
         """
-        permits, limit, wanted = self.permits, resource.limit, self.waiting_units + resource.count
+        limit, wanted = resource.limit, self.waiting_units + resource.count
         absent = sorted(self.units_by_session.keys() & passed_over.sessions.keys())
         wanted -= sum(map(self.units_by_session.__getitem__, absent))
-        scanned = min(limits.PERMITS_SCANNED_MAX, max(0, self.units + wanted - limit))
-        freed = list(accumulate(map(attrgetter("units"), islice(permits, scanned))))
+        freed = self._sum_first_units(self.units + wanted - limit)
 
         def find_time(units: int) -> int:
             windows, last_unit = divmod(units - 1, limit)
             if (excess := self.units + last_unit + 1 - limit) <= 0:
                 return now_ms + windows * duration_ms
-            if (index := bisect.bisect_left(freed, excess)) == len(freed):
-                index = min(len(permits), index + excess - freed[-1]) - 1  # late enough, at one unit for each permit
-            return permits[index].ends_at_ms + windows * duration_ms
+            return self._find_end_ms(freed, excess) + windows * duration_ms
 
         served = 0
         for number in passed_over.first(self.waiting, limits.WAITERS_COUNTED_MAX) if knows_timeouts else ():

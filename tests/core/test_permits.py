@@ -1,6 +1,7 @@
 """Combined rate limits and adjusted costs (P16)."""
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -96,6 +97,17 @@ def test_claims_for_the_same_limits_are_served_in_order_whatever_their_costs(ser
     for _ in range(400):
         service.advance(100)
     assert service.pop_ended(causes.MARKED) == waiters
+
+
+def test_a_refusal_allows_for_a_first_waiter_that_waits_for_another_limit(service):
+    tokens = partial(permit, "tokens", limit=100_000, per_ms=HOUR_MS)
+    service.run(tokens(cost=100_000))
+    service.run(permit("shared", limit=2, cost=2))
+    service.run(permits(SHARED, tokens(), wait_ms=c.FOREVER))
+    service.advance(1_000)
+    assert service.run(SHARED) == Throttled(HOUR_MS - 1_000)
+    service.advance(HOUR_MS - 1_000)
+    assert service.run(SHARED).cause == causes.MARKED
 
 
 def test_withdrawing_the_claim_returns_every_permit(service):

@@ -15,7 +15,7 @@ from .swarm import Verdict, run_seed
 pytestmark = pytest.mark.mutants
 
 FIRST_SEED = 1
-LIKELY_SEEDS = {"period_never_over": 81}
+LIKELY_SEEDS = {"adjusted_twice": 6, "elapsed_permit_adjusted": 19, "period_never_over": 81}
 
 EVERY = int(os.environ.get("LESSOR_MUTANTS_EVERY", "1"))
 """Search for only every nth mutant, since the full set takes too long for CI."""

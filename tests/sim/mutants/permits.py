@@ -89,6 +89,13 @@ def _wrong_limit_blamed(throttle: Around, *args: Any) -> Any:
     return replace(throttle(*args), index=0)
 
 
+@_wraps(
+    MarkCommands, "_estimate_departure_ms", "`retry_after` overlooks a waiter's other limits", ExactWindows, **COMBINED
+)
+def _retry_ignores_other_limits(*_: Any) -> int:
+    return 0
+
+
 # --- the true cost ---------------------------------------------------------------------------------------------------
 
 
