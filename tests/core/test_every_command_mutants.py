@@ -29,7 +29,13 @@ from .support.permit_runs import run_queues
 
 pytestmark = pytest.mark.mutants
 
-LIKELY_SEEDS = {"mark_is_longest_lease": 53, "marks_in_namespace": 10, "marks_of_key": 3}
+LIKELY_SEEDS = {
+    "mark_is_longest_lease": 10,
+    "marks_in_namespace": 10,
+    "marks_of_key": 5,
+    "result_beyond_quota": 13,
+    "result_seen": 11,
+}
 
 
 def empty_rule_for_an_unknown_name(

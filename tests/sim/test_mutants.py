@@ -15,7 +15,23 @@ from .swarm import Verdict, run_seed
 pytestmark = pytest.mark.mutants
 
 FIRST_SEED = 1
-LIKELY_SEEDS = {"adjusted_twice": 6, "elapsed_permit_adjusted": 19, "period_never_over": 81}
+LIKELY_SEEDS = {
+    "result_lost": 8,
+    "result_blocks_mark": 8,
+    "result_dropped": 8,
+    "fingerprint_ignored": 8,
+    "fingerprint_required": 8,
+    "result_cached": 8,
+    "result_in_feed": 8,
+    "restore_drops_results": 8,
+    "large_result_unread": 8,
+    "fingerprint_needs_result": 5,
+    "result_unsent": 5,
+    "result_replaced": 25,
+    "adjusted_twice": 6,
+    "elapsed_permit_adjusted": 19,
+    "period_never_over": 81,
+}
 
 EVERY = int(os.environ.get("LESSOR_MUTANTS_EVERY", "1"))
 """Search for only every nth mutant, since the full set takes too long for CI."""
