@@ -45,6 +45,7 @@ NAMES = {
     "asyncio": "threading",  # converted modules use only `asyncio.Event`
     "AbstractAsyncContextManager": "AbstractContextManager",
     "AsyncConnection": "BlockingConnection",
+    "AsyncIterable": "Iterable",
     "AsyncOnly": "BlockingOnly",
     "AsyncExitStack": "ExitStack",
     "enter_async_context": "enter_context",

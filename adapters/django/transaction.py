@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import inspect
 import sys
 import warnings
 import weakref
@@ -20,7 +19,7 @@ from ...client.durations import Duration
 from ...client.errors import BadRequest
 from ...client.resources import ResourceSpec
 from ...client.shared.acquire_options import NO_NAME, parse_acquire_options
-from ...client.shared.functions import ensure_finished, prepare_decorator
+from ...client.shared.functions import ensure_finished, is_coroutine_function, prepare_decorator
 from ...client.sync import default_client
 from ...client.sync.lease import Lease
 from ...client.sync.task_id import current_task_id
@@ -144,7 +143,7 @@ class LockedTransaction:
 
     def __call__(self, function: F) -> F:
         self._is_unused = False
-        if inspect.iscoroutinefunction(function):
+        if is_coroutine_function(function):
             raise BadRequest(
                 "Django's transactions are not asynchronous; decorate a plain function, and call it with sync_to_async"
             )

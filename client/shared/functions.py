@@ -24,16 +24,22 @@ T = TypeVar("T")
 _PLACEHOLDER: Final = r"\{(\w+)(?:[.\[!:][^{}]*)?\}"
 """A field of a format string, such as `{url}` or `{user.id}`. The group is the variable."""
 
+_DJANGO_PROBE: Final = ("django.utils.decorators", "_update_method_wrapper.<locals>.dummy")
+"""The plain function on which `method_decorator` tries a decorator, even for a coroutine method. It is never called,
+and the real method is checked at each call."""
+
+_COROUTINE_ADVICE: Final = "await it inside the function, or decorate its `async def` with the asyncio API"
+
 
 def check_callback(callback: Callable[..., object], *, allow_async: bool, arguments: int = 1) -> None:
     """Raise BadRequest for a callback that cannot run. `allow_async` is True if the client can run coroutines."""
-    if _is_generator_function(callback):
+    if is_generator_function(callback):
         raise BadRequest(
             f"the callback {_get_name(callback)} is a generator, so its body would never run; remove the yield"
         )
     if not _accepts_arguments(callback, arguments):
         raise BadRequest(f"the callback {_get_name(callback)} must take {arguments} argument{'s' * (arguments > 1)}")
-    if not allow_async and _is_coroutine_function(callback):
+    if not allow_async and is_coroutine_function(callback):
         raise BadRequest(
             f"the callback {_get_name(callback)} is a coroutine function, which the blocking client cannot run; "
             "pass a plain function, or use lessor.aio"
@@ -46,13 +52,14 @@ def prepare_decorator(
     *,
     allow_async: bool,
     skips_repeats: bool = False,
+    holds_lease: bool = True,
 ) -> "NameFunction[T] | None":
     """Check a function that is being decorated. Return what computes each call's name, or None if the name is fixed.
 
     `name` is the user's name function, or the paths of a fixed name. Call this directly from the decorator, so that
     warnings point at the user's line. The result is pickled with the wrapper, so earlier releases must know its class.
     """
-    check_decorated(function, allow_async=allow_async, stacklevel=4)
+    check_decorated(function, allow_async=allow_async, holds_lease=holds_lease, stacklevel=4)
     if callable(name):
         from .name_function import NameFunction  # noqa: PLC0415 - it loads a parser, which few locks need
 
@@ -63,33 +70,46 @@ def prepare_decorator(
     return None
 
 
-def check_decorated(function: Callable[..., object], *, allow_async: bool, stacklevel: int = 3) -> None:
+def check_decorated(
+    function: Callable[..., object], *, allow_async: bool, holds_lease: bool = True, stacklevel: int = 3
+) -> None:
     """Raise BadRequest at decoration time if this client cannot run the function while holding a lease.
 
     The body of a generator function, or of a coroutine function on the blocking client, would run only after the lease
-    is released. A plain function gives the asyncio client nothing to await.
+    is released. A plain function gives the asyncio client nothing to await. Without `holds_lease`, only the start of
+    the work matters, so a generator is fine.
     """
     _check_decorator_order(function, stacklevel + 1)
-    if inspect.isclass(function) or not callable(function):
+    if inspect.isclass(function):
+        raise BadRequest(
+            f"only a function can be decorated, got {function!r:.80}; decorate the method that does the work"
+        )
+    if not callable(function):
         raise BadRequest(
             f"only a function can be decorated, got {function!r:.80}; is the lock name missing from the decorator?"
         )
     name = _get_name(function)
-    if _is_generator_function(function):
-        statement = "async with" if allow_async else "with"
-        raise BadRequest(f"{name} is not a plain function; in a generator, use `{statement} client.lock(...)`")
-    if allow_async:
-        # a plain wrapper around a coroutine function still returns a coroutine
-        if not _is_coroutine_function(inspect.unwrap(function, stop=_is_coroutine_function)):
-            raise BadRequest(
-                f"{name} is not a coroutine function; for plain functions use the same call without `.aio`, "
-                "or a client from lessor.connect"
-            )
-    elif _is_coroutine_function(function):
+    if (getattr(function, "__module__", None), name) == _DJANGO_PROBE:
+        return
+    # A plain wrapper around a coroutine function still returns a coroutine. For the blocking client, it may run it.
+    inner = inspect.unwrap(function, stop=_defers_body) if allow_async else function
+    is_async = is_coroutine_function(inner) or _matches(inner, inspect.isasyncgenfunction)
+    if holds_lease and is_generator_function(inner):
+        block = "async with lessor.aio.lock(...)" if is_async else "with lessor.lock(...)"
         raise BadRequest(
-            f"{name} is not a plain function; for coroutine functions use lessor.aio, or for a job, "
-            "lessor.recipes.aio.singleton"
+            f"{name} is not a plain function, so its body would run after the lease is released; decorate a function "
+            f"that consumes it, or for a lock in a generator, use `{block}`"
         )
+    if allow_async and not is_async:
+        raise BadRequest(
+            f"{name} is not a coroutine function; for plain functions use the same call without `.aio`, "
+            "or a client from lessor.connect; if it returns a coroutine, decorate the `async def` that it calls"
+        )
+    if is_async and not allow_async:
+        job = ", or for a job, lessor.recipes.aio.singleton" if holds_lease else ""
+        raise BadRequest(f"{name} is not a plain function; for an `async def`, use lessor.aio{job}")
+    if inner is not function and is_generator_function(inner):
+        raise BadRequest(f"another decorator hides that {name} is a generator; put lessor's decorator below it")
 
 
 def _check_decorator_order(function: object, stacklevel: int) -> None:
@@ -98,6 +118,8 @@ def _check_decorator_order(function: object, stacklevel: int) -> None:
 
     if isinstance(function, classmethod):
         raise BadRequest(f"put lessor's decorator below @classmethod on {_get_name(function)}")
+    if not callable(function) and hasattr(type(function), "__get__"):  # such as a property
+        raise BadRequest(f"put lessor's decorator below @{type(function).__name__}")
     if isinstance(function, staticmethod):
         advice = f"@staticmethod on {_get_name(function)}; above it, calls through an instance get an extra argument"
     elif isinstance(function, getattr(sys.modules.get("celery.app.task"), "Task", ())):
@@ -158,10 +180,21 @@ def ensure_finished(function: Callable[..., object], result: T) -> T:
         or isinstance(result, ContextDecorator | AsyncContextDecorator)
     ):
         return result
+    advice = "consume it inside the function, or take the lock inside that body"
     raise BadRequest(
         f"{_get_name(function)} returned a {type(result).__name__}, whose body would run after the lease is released; "
-        "await or consume it inside the function, or take the lock inside that body"
+        f"{_COROUTINE_ADVICE if inspect.iscoroutine(result) else advice}"
     )
+
+
+def ensure_started(function: Callable[..., object], result: T) -> T:
+    """Like `ensure_finished`, for a rate limit. A stream is fine, since a permit counts only the start of the work."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise BadRequest(
+            f"{_get_name(function)} returned a coroutine, which could start long after its permit; {_COROUTINE_ADVICE}"
+        )
+    return result
 
 
 def _get_name(function: object) -> str:
@@ -187,11 +220,17 @@ def _accepts_arguments(function: Callable[..., object], arg_count: int) -> bool:
     return True
 
 
-def _is_coroutine_function(function: object) -> bool:
-    return _matches(function, inspect.iscoroutinefunction)
+def is_coroutine_function(function: object) -> bool:
+    # Before Python 3.12, only asyncio recognizes the plain functions that Django marks as asynchronous views.
+    module = sys.modules.get("asyncio") if sys.version_info < (3, 12) else None
+    return _matches(function, getattr(module, "iscoroutinefunction", inspect.iscoroutinefunction))
 
 
-def _is_generator_function(function: object) -> bool:
+def _defers_body(function: object) -> bool:
+    return is_coroutine_function(function) or is_generator_function(function)
+
+
+def is_generator_function(function: object) -> bool:
     return _matches(function, inspect.isgeneratorfunction) or _matches(function, inspect.isasyncgenfunction)
 
 

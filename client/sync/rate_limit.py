@@ -8,7 +8,7 @@ from __future__ import annotations
 import functools
 import sys
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any, TypeVar, cast
 
@@ -20,7 +20,8 @@ from ..errors import BadRequest, LockMisused
 from ..resources import Name, to_exact_resource, to_resource_template, units
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options
 from ..shared.client_ref import ClientRef
-from ..shared.functions import ensure_finished, prepare_decorator
+from ..shared.functions import ensure_started, is_generator_function, prepare_decorator
+from ..shared.generators import wrap_generator
 from ..shared.name_function import NameFunction
 from ..shared.recipes import check_count
 from ..shared.wrong_api import BlockingOnly
@@ -29,7 +30,7 @@ from .lease_client import LeaseClient
 from .permit import Permit
 from .permit_requests import take_permits
 
-F = TypeVar("F", bound=Callable[..., Any])
+F = TypeVar("F", bound=Callable[..., Any | Iterable[Any]])
 
 
 def rate_limit(
@@ -126,20 +127,32 @@ class _Limiter(BlockingOnly):
         return vars(self)
 
     def __call__(self, function: F) -> F:
-        """Decorate a function so that every call takes a permit first."""
+        """Decorate a function so that every call takes a permit first.
+
+        A generator function takes one permit, when its first item is requested.
+        """
         self._dismiss_reminder()
         plans: list[_Plan] = []
         for part in self._list_parts():
             (resource,), compute_cost = part._options.resources, part._compute_cost
             name = [resource.path] if part._compute_name is None else part._compute_name
-            name_of = prepare_decorator(function, name, allow_async=False)
+            name_of = prepare_decorator(function, name, allow_async=False, holds_lease=False)
             cost_of = None if compute_cost is None else NameFunction(compute_cost, function, role="cost")
             plans.append((resource, name_of, cost_of))
+
+        if is_generator_function(function):
+
+            def take(args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+                self._take(_compute_resources(plans, args, kwargs))
+
+            return cast("F", wrap_generator(function, take, allow_async=False))
+
+        call: Callable[..., Any] = function
 
         @functools.wraps(function)
         def wrapper(*args: Any, **kwargs: Any) -> Any:
             self._take(_compute_resources(plans, args, kwargs))
-            return ensure_finished(function, function(*args, **kwargs))
+            return ensure_started(function, call(*args, **kwargs))
 
         return cast("F", wrapper)
 
@@ -163,7 +176,7 @@ class _Limiter(BlockingOnly):
     def _take(self, resources: tuple[Resource, ...]) -> tuple[Permit, ...]:
         parts = self._list_parts()
         client = parts[0]._client.get()
-        if any(part._client.get() is not client for part in parts[1:]):
+        if [part for part in parts[1:] if part._client.get() is not client]:
             raise BadRequest("combined limits are taken in one request, so give all of them the same `client`")
         timeouts_ms = [part._options.wait_ms for part in parts if part._options.wait_ms != FOREVER]
         windows_ms = tuple([part._per_ms for part in parts])
