@@ -121,9 +121,10 @@ def to_resources(spec: object) -> tuple[Resource, ...]:
         if not items:
             # A computed list may be empty by mistake, so never treat it as the whole namespace.
             raise BadRequest(_NO_NAME)
-        if all(isinstance(item, Resource) for item in items):
+        are_resources = [isinstance(item, Resource) for item in items]  # a generator could swallow Ctrl-C
+        if all(are_resources):
             return normalize(tuple(items))
-        if any(isinstance(item, Resource) for item in items):
+        if any(are_resources):
             raise BadRequest("cannot mix bare names with read(), write() or units(); wrap each name in one of them")
         if not isinstance(spec, tuple):  # ambiguous: either a path or several names
             raise BadRequest(_explain_list(items))

@@ -8,17 +8,16 @@ from dataclasses import replace
 from typing import Final
 
 from ...core.text import format_name
-from ...core.wire.commands import FOREVER, Cancel, Claim, ClaimPermits
+from ...core.wire.commands import FOREVER, Claim, ClaimPermits
 from ...core.wire.resources import Resource
 from ...core.wire.results import ClaimStatus, Throttled
 from ...core.wire.validation import check_namespace, check_operation
 from ..clock import now_ms
 from ..errors import AcquireTimeout, Unavailable, expect
-from ..sansio.calls import ignore_result
 from ..sansio.records import DEFAULT_TERMS, AcquireResult
 from ..shared import telemetry
 from ..shared.refusals import Limit
-from ..shared.waiting import Wait
+from ..shared.unused_marks import UnusedMarks
 from .connection import AsyncConnection
 from .lease_client import LeaseClient
 from .permit import Permit
@@ -46,16 +45,21 @@ async def take_permits(
     for limit in _list_limits(claim):
         _warn_if_name_is_shared(connection, limit)
     span = None if tools is None else telemetry.WaitSpan(tools, namespace, resources)
+    marks = UnusedMarks(connection.run_soon)
     try:
-        status = await (_wait(connection, claim) if wait_ms else _try_unless_flooded(connection, claim))
+        status = await (_wait if wait_ms else _try_unless_flooded)(connection, claim, marks)
+        pairs = zip(resources, status.permits or (None,), strict=True)
+        permits = tuple([Permit(client, namespace, resource, info) for resource, info in pairs])
+        if span is not None:
+            ending, span = span, None
+            ending.end("granted")
     except BaseException as error:
+        marks.withdraw()
         if span is not None:
             span.fail(error)
         raise
-    if span is not None:
-        span.end("granted")
-    pairs = zip(resources, status.permits or (None,), strict=True)
-    return tuple([Permit(client, namespace, resource, info) for resource, info in pairs])
+    else:  # no calls follow, so a signal handler cannot raise and waste the permits
+        return permits
 
 
 def _list_limits(claim: Claim | ClaimPermits) -> list[Limit]:
@@ -82,28 +86,30 @@ def _warn_if_name_is_shared(connection: AsyncConnection, limit: Limit) -> None:
         )
 
 
-async def _try_unless_flooded(connection: AsyncConnection, claim: Claim | ClaimPermits) -> ClaimStatus:
+async def _try_unless_flooded(
+    connection: AsyncConnection, claim: Claim | ClaimPermits, marks: UnusedMarks
+) -> ClaimStatus:
     connection.check_open()
     for limit, resource in zip(_list_limits(claim), claim.resources, strict=True):
         if retry_after_ms := connection.refusals.repeat(limit, resource.count, now_ms()):
             # A loop of such calls must not starve the other tasks.  # asyncio only
             await connection.sleep(0)  # asyncio only
             raise _make_refusal(limit, retry_after_ms)
-    return await _try(connection, claim)
+    return await _try(connection, claim, marks)
 
 
-async def _try(connection: AsyncConnection, claim: Claim | ClaimPermits) -> ClaimStatus:
-    if (status := await _request(connection, claim)) is None:
+async def _try(connection: AsyncConnection, claim: Claim | ClaimPermits, marks: UnusedMarks) -> ClaimStatus:
+    if (status := await _request(connection, claim, marks)) is None:
         name = format_name(claim.resources[0].path)
         raise Unavailable(f"{name}: a permit ended before its notification arrived", indefinite=True)
     return status
 
 
-async def _wait(connection: AsyncConnection, claim: Claim | ClaimPermits) -> ClaimStatus:
+async def _wait(connection: AsyncConnection, claim: Claim | ClaimPermits, marks: UnusedMarks) -> ClaimStatus:
     deadline_ms = now_ms() + claim.wait_ms
     while claim.wait_ms:
         try:
-            if (status := await _request(connection, claim)) is not None:
+            if (status := await _request(connection, claim, marks)) is not None:
                 return status
         except AcquireTimeout as error:
             if error.indefinite:
@@ -112,12 +118,12 @@ async def _wait(connection: AsyncConnection, claim: Claim | ClaimPermits) -> Cla
         else:
             if claim.wait_ms != FOREVER:
                 claim = replace(claim, wait_ms=max(0, deadline_ms - now_ms()))
-    return await _try(connection, claim)
+    return await _try(connection, claim, marks)
 
 
-async def _request(connection: AsyncConnection, claim: Claim | ClaimPermits) -> ClaimStatus | None:
+async def _request(connection: AsyncConnection, claim: Claim | ClaimPermits, marks: UnusedMarks) -> ClaimStatus | None:
     """Return None for stale permits. A stalled process collects those of many windows, and would use all at once."""
-    wait, queued = Wait(), list[None]()
+    wait, queued = marks.make_wait(), list[None]()
     wait.on_queued = functools.partial(queued.append, None)
     convert = functools.partial(_check_result, connection, claim, now_ms())
     status = await connection.acquire(claim, DEFAULT_TERMS, convert=convert, wait=wait)
@@ -126,7 +132,7 @@ async def _request(connection: AsyncConnection, claim: Claim | ClaimPermits) -> 
     if is_whole and (not queued or now_ms() <= protocol.permit_usable_until_ms(status, claim.mark_ms)):
         return status
     if is_combined:  # the permits of the longer windows would count although no work has run
-        connection.run_soon(functools.partial(protocol.call, Cancel(status.claim), on_done=ignore_result))
+        connection.run_soon(wait.abandon)
     return None
 
 

@@ -1,7 +1,7 @@
 """Tracks acquires in progress: waiting claims, their grants, and their withdrawal.
 
 Invariants:
-- An abandoned claim is withdrawn, and released if it was granted in the meantime.
+- An abandoned claim is withdrawn, along with any grant or marks that it has got in the meantime.
 - An acquire's failure is reported as definite only if none of its claims can still be granted (P9).
 - A queue position is given up only if the grant definitely arrived too late to be used (P7).
 - A grant that may still end with its session is not returned until its confirmation has been chosen (P3, P4).
@@ -19,7 +19,7 @@ from ...core import limits
 from ...core.errors import LessorError
 from ...core.text import format_name
 from ...core.wire import causes, versions
-from ...core.wire.commands import FOREVER, Cancel, ClaimAny, ClaimPermits, ClaimRequest, Ping, Release
+from ...core.wire.commands import FOREVER, ClaimAny, ClaimPermits, ClaimRequest, Ping, Release
 from ...core.wire.inspection import ListBlockers
 from ...core.wire.reasons import format_cause, format_reason
 from ...core.wire.resources import COUNT, OBSERVE
@@ -134,6 +134,11 @@ class AcquireTable:
         if not acquire.finished:
             acquire.on_done = ignore_result
             self._withdraw(acquire)
+        elif acquire.marked is not None:
+            (claim, replacements), acquire.marked = acquire.marked, None
+            # In another cluster, the number may be that of a claim that is in use (P3).
+            if replacements == self._replacements and not self._session.closed:
+                self._withdraw_claim(acquire, claim)
 
     def poll_positions(self, *, on_done: Callback[list[Waiting]], deadline_ms: int | None) -> None:
         """Refresh the queue positions of all waiting claims, and report them in claim order."""
@@ -222,13 +227,13 @@ class AcquireTable:
 
     # --- client and session events ------------------------------------------------------------------------------------
 
-    def close(self, deadline_ms: int) -> None:
+    def close(self) -> None:
         """Fail every acquire because the client is closing. Closing the session withdraws their claims."""
         for acquire in self.list_pending():
             if acquire.call is not None:
                 self._session.withdraw_request(acquire.call, on_done=lambda: None)
             if acquire.claim and outlives_close(acquire.operation):
-                self._session.call(Cancel(acquire.claim), on_done=ignore_result, deadline_ms=deadline_ms)
+                self._session.cancel_claim(acquire.claim, defers_close=True)
             indefinite = (
                 bool(acquire.claim) or acquire.may_have_orphan or (acquire.call is not None and acquire.call.indefinite)
             )
@@ -399,6 +404,8 @@ class AcquireTable:
             self._requests.tracker.reannounce(self._requests.selector.target)
             self._poll_grant(acquire, replace(status, token=0))
         else:
+            if _mark_cause(acquire) == causes.MARKED:
+                acquire.marked = status.claim, self._replacements
             self._finish(acquire, replace(status, cause=_mark_cause(acquire)))
 
     def _poll_grant(self, acquire: Acquire, status: ClaimStatus) -> None:
@@ -517,7 +524,7 @@ class AcquireTable:
 
         session, replacements = self._requests.session, self._replacements
         self.waiting.pop(claim, None)
-        self._session.cancel_claim(claim, on_done=done)
+        self._session.cancel_claim(claim, on_done=done, defers_close=outlives_close(acquire.operation))
 
     def _finish(self, acquire: Acquire, outcome: AcquireResult | LessorError) -> None:
         self._pending.pop(id(acquire), None)

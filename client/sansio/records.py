@@ -165,6 +165,7 @@ class Acquire:
     finished: bool = False
     withdrawing: bool = False
     lease: LeaseRecord | None = None
+    marked: tuple[int, int] | None = None  # the claim that has set its marks, and the cluster's replacements by then
     token: int = 0  # set while it is unclear whether a grant arrived in time to be used
     unconfirmed: bool = False  # the grant may end with the session, so it is unusable until it has been renewed
     confirmation: Call | None = None  # that renewal, while it is pending

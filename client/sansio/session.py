@@ -110,6 +110,7 @@ class SessionManager:
         self._open_call: Call | None = None
         self._close_call: Call | None = None
         self._attacher: SessionAttacher | None = None
+        self._unconfirmed_cancels: set[int] = set()
         self._unconfirmed_releases: set[int] = set()  # tokens; see `expect_release`
 
     def owns(self, lease: LeaseRecord) -> bool:
@@ -168,15 +169,25 @@ class SessionManager:
         else:  # the close is waiting for it, and would otherwise end the lease without its mark (P15)
             self._submit(Call(release, on_done=done))
 
-    def cancel_claim(self, claim: int, loss: str = "", *, on_done: ResultCallback = ignore_result) -> None:
-        """Withdraw a claim, retrying while the service is busy or unavailable. For `loss`, see `Release`."""
+    def cancel_claim(
+        self, claim: int, loss: str = "", *, on_done: ResultCallback = ignore_result, defers_close: bool = False
+    ) -> None:
+        """Withdraw a claim, retrying while the service is busy or unavailable. For `loss`, see `Release`.
+
+        Set `defers_close` for marks and detached leases, which would stay if the close overtook this request.
+        """
 
         def done(result: ResultOrError) -> None:
-            if isinstance(result, RETRYABLE):
-                self._retry_later(Cancel(claim, loss), on_done=done)
-            else:
+            if not isinstance(result, RETRYABLE):
                 on_done(result)
+            elif not self.closed:
+                self._retry_later(Cancel(claim, loss), on_done=done)
+                return
+            self._unconfirmed_cancels.discard(claim)
+            self.resume_close()
 
+        if defers_close:
+            self._unconfirmed_cancels.add(claim)
         self._submit(Call(Cancel(claim, loss), on_done=done))
 
     def _retry_later(self, operation: Operation, *, on_done: ResultCallback) -> None:
@@ -342,7 +353,7 @@ class SessionManager:
     def _must_defer_close(self) -> bool:
         calls = (*self._requests.list_pending(), *self.withdrawals.list_calls())
         claims = (call.operation for call in calls if isinstance(call.operation, ClaimRequest))
-        return bool(self._unconfirmed_releases) or any(outlives_close(claim) for claim in claims)
+        return bool(self._unconfirmed_releases or self._unconfirmed_cancels) or any(map(outlives_close, claims))
 
     # --- expiry ------------------------------------------------------------------------------------------------------
 

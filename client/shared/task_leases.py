@@ -70,7 +70,7 @@ def register(task_id: int, holder: Holder) -> None:
     holders = _registry.holders
     holders[task_id] = [*[ref for ref in holders.get(task_id, ()) if ref()], weakref.ref(holder)]
     if len(holders) > _registry.sweep_above:
-        _registry.holders = {task: refs for task, refs in holders.items() if any(ref() for ref in refs)}
+        _registry.holders = {task: refs for task, refs in holders.items() if [ref for ref in refs if ref()]}
         _registry.sweep_above = 2 * len(_registry.holders)
 
 

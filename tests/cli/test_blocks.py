@@ -13,6 +13,7 @@ import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.client.sansio.protocol import Protocol
+from lessor.client.shared.unused_marks import UnusedMarks
 from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
 from lessor.client.sync.recipes.markers import Start, make_marker_data, mark_start
@@ -66,7 +67,9 @@ def try_lock(cli: Run, *options: str) -> CliResult:
 
 
 def start_job(client: lessor.Client, min_hold: int) -> bool:
-    return mark_start(client, [("job",)], 1000 * min_hold) is Start.ALLOWED
+    return (
+        mark_start(client, [("job",)], 1000 * min_hold, None, UnusedMarks(client._connection.run_soon)) is Start.ALLOWED
+    )
 
 
 def delay(client: lessor.Client, name: str | tuple[str, ...]) -> int:

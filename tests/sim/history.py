@@ -31,6 +31,7 @@ class Op:
     verdict: Verdict = Verdict.PENDING
     result: Any = None
     abandoned: bool = False
+    unused_in_session: int = 0  # it was abandoned after its mark had been set in this session
     from_former_cluster: bool = False  # names a lease of a replaced cluster
     lost_us: int = 0  # when its client reported the loss; afterwards it may release the lease by itself
     succeeded_us: int = 0  # when the work under its `once` lease succeeded, or the run of its period started

@@ -5,7 +5,7 @@ A claim is a request for a lease, whether granted or still waiting.
 
 import argparse
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Final
 
 from ....client.clock import now_ms
@@ -13,6 +13,7 @@ from ....client.errors import AcquireTimeout, ClusterTooOld, Refused, Unavailabl
 from ....client.resources import units
 from ....client.shared import loss_log, progress_log
 from ....client.shared.lease import ends_by_max_hold
+from ....client.shared.unused_marks import UnusedMarks
 from ....client.sync.client import Client, Lease
 from ....core.errors import LessorError
 from ....core.text import format_shell_name
@@ -125,7 +126,9 @@ def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback, *, for
 def _acquire_and_run(
     options: argparse.Namespace, signals: SignalReceiver, callback: LeaseCallback, *, for_children: bool
 ) -> int:
-    with connect_client(options, holder=options.holder) as client:
+    with connect_client(options, holder=options.holder) as client, ExitStack() as cleanup:
+        options.unused_marks = UnusedMarks(client._connection.run_soon)  # noqa: SLF001 - package-private
+        cleanup.callback(options.unused_marks.withdraw)  # `lessor lock` keeps them once its command has started
         acquisition = Acquisition(client, options, signals)
         signal_exit_code = wait_for_lease(acquisition, signals, options)
         if signal_exit_code:
@@ -143,6 +146,7 @@ def _acquire_and_run(
         if for_children and find_directory(options.endpoints):
             client.session_ticket()  # from now on, the session outlives this process
         code = callback(outcome, signals)
+        cleanup.close()  # ahead of the release, or the next holder would be skipped
         if outcome.held and code != exit_codes.LEASE_LOST:
             release(outcome, options)
         elif outcome.held:

@@ -168,7 +168,9 @@ def run(options: argparse.Namespace) -> int:
     resolve_schedule(options)
     error_code = _check_command(options.command_line[0])
     return error_code or acquire_and_run(
-        options, lambda lease, signals: run_under_lease(lease, options, signals), for_children=True
+        options,
+        lambda lease, signals: run_under_lease(lease, options, signals, options.unused_marks.keep),
+        for_children=True,
     )
 
 

@@ -5,6 +5,7 @@ import errno
 import math
 import os
 import signal
+from collections.abc import Callable
 from typing import Final
 
 from ....client import clock
@@ -24,7 +25,9 @@ CLEANUP_S: Final = 90.0
 """How much longer a descendant that is known to have received SIGTERM may take. systemd waits this long by default."""
 
 
-def run_under_lease(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
+def run_under_lease(
+    lease: Lease, options: argparse.Namespace, signals: SignalReceiver, on_started: Callable[[], None] = lambda: None
+) -> int:
     """Run the command under the lease. Return its exit code, or LEASE_LOST if it had to be stopped."""
     if not lease.held:
         report("lock", f"the lease was lost before the command could start: {lease.why_lost}")
@@ -44,6 +47,7 @@ def run_under_lease(lease: Lease, options: argparse.Namespace, signals: SignalRe
         report("lock", f"cannot run {options.command_line[0]}: {error.strerror}{hint}")
         return exit_codes.NOT_EXECUTABLE
     try:
+        on_started()
         return _supervise(command, lease, options, signals)
     except BaseException:
         command.kill()  # the command must be dead before the lease is released

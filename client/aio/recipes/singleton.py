@@ -25,6 +25,7 @@ from ...shared.functions import ensure_finished, prepare_decorator
 from ...shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, Period, find_period
 from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
 from ...shared.settings import resolve
+from ...shared.unused_marks import UnusedMarks
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .markers import Start, check_min_hold, choose_period, mark_start, read_wall_ms, wait_for_marker
@@ -145,7 +146,7 @@ def singleton(
         @functools.wraps(function)
         async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
             job_name = name_of(args, kwargs) if callable(name_of) else name_of
-            return ensure_finished(function, await job.run(job_name, lambda: function(*args, **kwargs)))
+            return ensure_finished(function, await job.run(job_name, functools.partial(function, *args, **kwargs)))
 
         return wrapper
 
@@ -209,18 +210,22 @@ class _Job:
             )
             try:
                 async with lock as lease:  # an exit stack would hide from nested locks that this block is executing
-                    start = await mark_start(client, [path], min_hold_ms, period)
-                    if start is Start.ALLOWED:
-                        lease.check()  # setting the marker may have waited out an outage
-                        started, previous = True, _job_lease.set(lease)
-                        try:
+                    marks = UnusedMarks(client._connection.run_soon)  # noqa: SLF001 - package-private
+                    previous = _job_lease.set(lease)
+                    try:
+                        start = await mark_start(client, [path], min_hold_ms, period, marks)
+                        if start is Start.ALLOWED:
+                            lease.check()  # setting the marker may have waited out an outage
+                            started = True  # no other call follows, in which a signal handler could raise
                             return await function()
-                        except Exception:
-                            if period is not None:  # a task queue would report its retry as a success
-                                log.warning(_NO_RETRY, format_name(path))
-                            raise
-                        finally:
-                            _job_lease.reset(previous)
+                    except BaseException as error:
+                        if not started:
+                            marks.withdraw()  # ahead of the release, or the next holder would be skipped
+                        elif period is not None and isinstance(error, Exception):
+                            log.warning(_NO_RETRY, format_name(path))  # a task queue reports its retry as a success
+                        raise
+                    finally:
+                        _job_lease.reset(previous)
             except AcquireTimeout as error:
                 if started or error.indefinite:  # if the service is unreachable, the job might not be running elsewhere
                     raise

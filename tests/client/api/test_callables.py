@@ -106,6 +106,7 @@ LEASES = {
     "cached_lock": lambda client: client.cached_lock("x", idle=0),
     "semaphore": lambda client: client.semaphore("s", 1),
     "once": lambda client: client.once(lambda key: ("once", key), keep="1h"),
+    "replay": lambda client: client.once(lambda key: key, keep="1h", replay=True, fingerprint=lambda key: key),
     "singleton": lambda client: client.singleton(lambda key: ("job", key)),
 }
 LIMITS = {

@@ -40,7 +40,7 @@ def refuse_claims(monkeypatch, error, condition):
         if not condition(claim):
             return real(self, claim, *rest, on_done=on_done, **options)
         on_done(error)
-        return Mock(finished=True, lease=None)
+        return Mock(marked=None, finished=True, lease=None)
 
     real = Protocol.acquire
     monkeypatch.setattr(Protocol, "acquire", acquire)

@@ -21,7 +21,9 @@ from lessor.client.shared import feed
 
 from ...support.children import read_program
 from ...support.progress import without_progress
+from ...support.upgrades import wait_for_upgrade
 from ...support.waiting import until
+from ..marking_calls import MARKING_CALLS, list_marks
 
 pytestmark = pytest.mark.deep
 
@@ -38,12 +40,13 @@ def _instructions(code: CodeType) -> dict[int, str]:
 
 
 class Interruption:
-    """Raises TimeLimit at the nth point in client code where Python may run a signal handler.
+    """Raises an error at the nth point in client code where Python may run a signal handler.
 
     These points are the start of a function, a backward jump, and the return from a call into C.
     """
 
-    def __init__(self, at: int) -> None:
+    def __init__(self, at: int, error: type[BaseException] = TimeLimit) -> None:
+        self._error = error
         self.points = 0
         self.where = ""
         self._at = at
@@ -80,7 +83,7 @@ class Interruption:
         self.points += 1
         if self.points == self._at:
             self.where = f"{frame.f_code.co_qualname}, line {frame.f_lineno}"
-            raise TimeLimit(self.where)
+            raise self._error(self.where)
 
 
 def lock_in_with(client: lessor.Client) -> Callable[[], object]:
@@ -206,6 +209,27 @@ def test_an_exception_at_any_point_leaves_nothing_held(
         until(lambda: client.describe("x") == [], f"it is free after an exception in {interruption.where}")
     feed._contexts.pop(client._connection.protocol, None)  # an interrupted watch leaves it to end with the client
     gc.collect()  # or another test would get the warnings
+    assert at > 50, "it was interrupted at many points"
+
+
+@pytest.mark.parametrize("kind", ["both", "replay", "permit", "combined"])
+def test_ctrl_c_at_any_point_before_the_work_leaves_no_mark(node: Embedded, client: lessor.Client, kind: str) -> None:
+    def work() -> None:
+        sys.settrace(None)
+
+    wait_for_upgrade([node.endpoints])
+    call = MARKING_CALLS[kind](client)(work)
+    client.ping()
+    for at in itertools.count(1):
+        interruption = Interruption(at, KeyboardInterrupt)
+        with suppress(KeyboardInterrupt), interruption:
+            call()
+            assert not interruption.where, "it was swallowed"
+        if not interruption.where:
+            break
+        client.ping()
+        until(lambda: not (list_marks(client) or client.leases()), f"nothing is left after {interruption.where}")
+    assert list_marks(client)
     assert at > 50, "it was interrupted at many points"
 
 

@@ -10,6 +10,7 @@ from lessor.core import limits
 from lessor.core.wire import causes, versions
 from lessor.core.wire.requests import Notice
 
+from ...support.fake_nodes import IDENTITY
 from ...support.fake_service import World, delivered
 from ...support.marks import mark, once, permit
 from ..fake_clients import finished
@@ -129,3 +130,37 @@ def test_ticks_skip_unrenewed_leases_until_each_expires():  # P8
         assert (lease.loss, client.protocol._leases._active) == (None, {})
         world.run(client.protocol.safe_until_ms(lease) - client.now_ms + 1)
         assert lease.loss is Loss.EXPIRED
+
+
+def take(world, client, claim):
+    """Return the finished acquire of a mark."""
+    acquires = []
+    world.finish(client.begin(lambda done: acquires.append(client.protocol.acquire(claim, on_done=done))))
+    return acquires[0]
+
+
+@pytest.mark.parametrize("is_queued", [False, True])
+def test_an_unused_mark_is_withdrawn_even_if_that_request_is_lost_just_before_a_close(is_queued):
+    world = World()
+    client = world.client()
+    if is_queued:
+        take(world, client, permit("api", limit=1, per_ms=100))
+    acquire = take(world, client, permit("api", limit=1, per_ms=60_000, wait_ms=20_000))
+    world.delivery = lambda _: ()
+    client.begin(lambda _: client.protocol.abandon(acquire))
+    world.run(5)
+    world.delivery = delivered
+    world.finish(client.close())
+    assert count_marks(world) == 0
+
+
+def test_an_unused_mark_is_not_withdrawn_from_another_cluster():  # P14
+    world = World()
+    client = world.client()
+    old = take(world, client, mark("old"))
+    world.replace(0, IDENTITY + 1, noticed=True)
+    new = take(world, client, mark("new"))
+    assert new.marked[0] == old.marked[0], "the same number is another claim's"
+    client.begin(lambda _: client.protocol.abandon(old))
+    world.run(1_000)
+    assert "unmarked" not in world.service.kinds

@@ -156,8 +156,11 @@ class MarkApplication(Application):
             self.marking[op] = acquire
 
     def _on_result(self, op: Op, claim: ClaimRequest, period: Period | None, outcome: Any) -> None:
-        self.marking.pop(op, None)
-        if isinstance(outcome, LeaseRecord):
+        acquire = self.marking.pop(op, None)
+        if acquire and op.kind == "mark" and isinstance(outcome, ClaimStatus) and not op.number % 7:
+            self._end(op, outcome, Verdict.UNKNOWN)
+            self._later(1, self._leave_unused, op, acquire, self.client.protocol._requests.session)
+        elif isinstance(outcome, LeaseRecord):
             op.name = outcome.path[0]
             self._on_acquired(op, claim, outcome)
             if isinstance(claim, Claim) and claim.once and self.world.random() < 0.8:
@@ -169,6 +172,11 @@ class MarkApplication(Application):
             self._end(op, outcome, Verdict.NOT_DONE if is_skipped or isinstance(outcome, Denied | Throttled) else None)
             if is_skipped and self.client.protocol.state_version >= versions.STORED_RESULTS:
                 self._later(self.world.options.hold_ms * (op.number % 2), self._replay, op.name)
+
+    def _leave_unused(self, op: Op, acquire: Acquire, session: int) -> None:
+        """Cancel a call between the response and its work."""
+        op.abandoned, op.unused_in_session = True, session
+        self.client.protocol.abandon(acquire)
 
     def _replay(self, name: str) -> None:
         if not self.draining:

@@ -9,7 +9,7 @@ from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import Loss
 from lessor.core.state.machine import Outcome
 from lessor.core.wire import causes, versions
-from lessor.core.wire.commands import Claim, ClaimPermits, Release
+from lessor.core.wire.commands import Cancel, Claim, ClaimPermits, Release
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
 from lessor.core.wire.results import ClaimStatus
@@ -200,6 +200,18 @@ class DefiniteMarks(StepChecker):
     def call_ended(self, op: Op) -> None:
         for violation in self._compare(op):
             raise self.fail(violation)
+
+    def call_started(self, op: Op) -> None:
+        """An unused mark may stay only while its withdrawal is pending, or if its session has ended."""
+        if not self.ends:
+            return
+        protocol = next(client.protocol for client in self.world.clients if client.number == op.client)
+        if protocol.closed or any(isinstance(call.operation, Cancel) for call in protocol.list_calls()):
+            return
+        for other in [self.world.history.acquires[holder] for holder, ends in self.ends.items() if "" in ends.values()]:
+            is_own = other.client == op.client and 0 < other.unused_in_session == protocol._requests.session
+            if is_own and not self.spans_restore(other):
+                raise self.fail(f"a call was cancelled before its work, but keeps its mark: {other}")
 
     def _compare(self, op: Op) -> Iterator[str]:
         ends = self.ends.get(op.holder, {}).values()

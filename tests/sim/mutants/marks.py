@@ -159,6 +159,12 @@ def _withdrawn_mark_kept(*_: Any) -> list[MarkRecord]:
     return []
 
 
+@_wraps(AcquireTable, "withdraw", "a call that is cancelled after its response keeps its mark", DefiniteMarks)
+def _unused_mark_kept(withdraw: Around, self: AcquireTable, acquire: Any) -> None:
+    if not acquire.finished:
+        withdraw(self, acquire)
+
+
 # --- once, and once per period ---------------------------------------------------------------------------------------
 
 

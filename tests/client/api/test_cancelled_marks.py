@@ -1,0 +1,84 @@
+"""A call that ends before its work begins leaves no mark, of any kind."""
+
+import asyncio
+import itertools
+import signal
+import threading
+
+import pytest
+
+from lessor.cli import app
+from lessor.cli.commands.lock import acquire, claim
+from lessor.client.aio import connection
+
+from ...support.upgrades import wait_for_upgrade
+from ...support.waiting import until
+from ..loops import run_with_client
+from ..marking_calls import MARKING_CALLS, list_marks
+
+
+@pytest.fixture(autouse=True, scope="module")
+def upgraded(node):
+    wait_for_upgrade([node.endpoints])
+
+
+@pytest.mark.parametrize("kind", MARKING_CALLS)
+def test_a_task_that_is_cancelled_just_after_any_response_leaves_no_mark(node, client, monkeypatch, kind):
+    runs, resolve = [], connection._resolve
+
+    async def work():
+        runs.append(None)
+
+    async def cancel_at(at, other):
+        def resolve_and_cancel(future, result):
+            resolve(future, result)
+            if next(responses) == at:
+                task.cancel()
+
+        responses = itertools.count()
+        monkeypatch.setattr("lessor.client.aio.connection._resolve", resolve_and_cancel)
+        task = asyncio.create_task(MARKING_CALLS[kind](other)(work)())
+        await asyncio.wait([task])
+        assert task.cancelled() or runs
+
+    for at in itertools.count():
+        run_with_client(node, client.namespace, lambda other, at=at: cancel_at(at, other))  # it closes at once
+        assert bool(list_marks(client)) == bool(runs), f"after response {at}"
+        if runs:
+            break
+    assert at > 0
+
+
+def lock(node, client, command):
+    options = f"lock job --every 365d --min-hold 1h --endpoints {node.endpoints} --namespace {client.namespace} --"
+    return app.main([*options.split(), command])
+
+
+@pytest.mark.parametrize("cause", ["signal", "loss", "exec"])
+def test_a_command_that_never_starts_leaves_no_mark(node, client, monkeypatch, cause):
+    def mark_start(*arguments, real=acquire.mark_start):
+        start = real(*arguments)
+        assert len(list_marks(client)) == 2
+        if cause == "signal":
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+            ended.wait(60)
+        return start
+
+    def wait_for_lease(acquisition, signals, options, real=claim.wait_for_lease):
+        code = real(acquisition, signals, options)
+        ended.set()
+        until(lambda: acquisition.done, "its thread has finished")
+        if cause == "loss":
+            client.release(acquisition.outcome.token)
+            until(lambda: not acquisition.outcome.held, "the loss is known")
+        return code
+
+    def fail_to_start(*_):
+        raise OSError
+
+    ended = threading.Event()
+    monkeypatch.setattr(acquire, "mark_start", mark_start)
+    monkeypatch.setattr(claim, "wait_for_lease", wait_for_lease)
+    monkeypatch.setattr("lessor.cli.commands.lock.supervisor.ProcessTree", fail_to_start)
+    assert lock(node, client, "true") == {"signal": 143, "loss": 122, "exec": 126}[cause]
+    assert not list_marks(client)
