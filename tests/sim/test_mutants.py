@@ -27,10 +27,10 @@ LIKELY_SEEDS = {
     "large_result_unread": 8,
     "fingerprint_needs_result": 5,
     "result_unsent": 5,
-    "result_replaced": 25,
+    "result_replaced": 6,
     "adjusted_twice": 6,
     "elapsed_permit_adjusted": 19,
-    "period_never_over": 81,
+    "period_never_over": 25,
 }
 
 EVERY = int(os.environ.get("LESSOR_MUTANTS_EVERY", "1"))

@@ -196,12 +196,12 @@ def _duplicate_waits(*_: Any) -> None:
 
 @_wraps(records.LeaseRecord, "make_release", "failed work is marked as done", DoneOnce)
 def _failure_marked(make_release: Around, self: records.LeaseRecord) -> Release:
-    return replace(make_release(self), done=True)
+    return make_release(replace(self, is_done=True))
 
 
 @_wraps(records.LeaseRecord, "make_release", "finished work is released without its mark", DoneOnce)
 def _success_unmarked(make_release: Around, self: records.LeaseRecord) -> Release:
-    return replace(make_release(self), done=False)
+    return make_release(replace(self, is_done=False))
 
 
 @_wraps(periods.Period, "mark_ms", "a period's mark does not allow for clocks that are behind", OncePerPeriod)
