@@ -30,6 +30,15 @@ from .support.permit_runs import run_queues
 pytestmark = pytest.mark.mutants
 
 LIKELY_SEEDS = {
+    "restore_drops_marks": 10,
+    "loss_report_ignored": 15,
+    "postponed_move_lost": 1,
+    "elapsed_permit_adjusted": 1,
+    "move_beyond_the_budget": 1,
+    "longer_timeout": 1,
+    "end_of_the_pause": 4,
+    "new_hope": 5,
+    "permits_in_a_quota": 5,
     "mark_is_longest_lease": 10,
     "marks_in_namespace": 10,
     "marks_of_key": 5,

@@ -101,7 +101,7 @@ class Backlog:
         """Follow a slot. Only a batch of the current term does any work."""
         self.sweeps_before, self.sweeps = self.sweeps, state.header.sweeps
         self._pools.record(state, events, turns, has_run=self._grant_from > 0)
-        scanned = range(self._grant_from, state.header.grant_from)
+        scanned = range(self._grant_from, max(state.header.grant_from, turns.run_reached))
         self._grant_from = state.header.grant_from
         self._awaits_batch = not is_batch and (self._awaits_batch or turns.has_discarded)
         self._postponed_before, self._postponed = self._postponed, {}

@@ -64,7 +64,7 @@ class Ledger(Checker):
             turns.follow_other(begins_term=isinstance(entry, Lead) and entry.ballot == state.header.term)
         else:
             turns.follow_batch(state.clock_ms, self.world.referee.executions, events)
-            turns.count_moves(self.world.referee.steps)
+            turns.follow_steps(self.world.referee.steps)
         self.backlog.record(state, events, turns, is_batch=batch is not None)
         turns.settle(state, is_exhausted=self.backlog.is_exhausted)
         for goal in turns.reached:

@@ -120,6 +120,7 @@ class Turns:
         self.hopeless = {claim for claim, waiter in self.waiters.items() if waiter.is_hopeless or waiter.is_reviving}
         """The waiters that were hopeless at any time in this slot."""
         self.moved: list[int] = []  # the claims for several permits that have changed queues, once for each time
+        self.run_reached = 0  # how far the postponed run got, before a command could make it start over
         self.reached: list[str] = []  # coverage goals
         self.has_discarded = False  # a new leader has discarded evidence
         self.work = 0  # an upper bound on the steps that have no event, apart from those in `PoolWork`
@@ -198,12 +199,13 @@ class Turns:
             self._follow_event(event)
         self.work += len(self.hopeless)
 
-    def count_moves(self, steps: list[Step]) -> None:
+    def follow_steps(self, steps: list[Step]) -> None:
         for step in steps:
             self.moved += [
                 claim.claim for _, claim in step.moves if claim.windows_ms and claim.claim in step.before.claims
             ]
         self.work += len(self.moved)
+        self.run_reached = steps[0].after.grant_from if steps else 0
 
     def settle(self, state: StateMachine, *, is_exhausted: bool) -> None:
         """Finish a slot. If its budget was exhausted, let the steps that it has not taken remain due."""
