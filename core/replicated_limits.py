@@ -114,6 +114,10 @@ COMBINED_LIMITS_MAX: Final = 8
 FINGERPRINT_BYTES: Final = 32
 """The hash that a mark keeps of its call. A mark is this much smaller than its claim, so no quota can refuse one."""
 
+EXHAUSTED_LIMIT_MS: Final = 5_000
+"""A claim for several permits leaves its other queues if one limit has no room for it within this time. With much less,
+long queues would keep moving between two busy limits."""
+
 RESERVE_PERCENTS: Final = (0, 10, 15, 20)
 """How far permits, `once`, the marks of jobs and leases may exceed a limit that those before them have filled
 (`core/state/reserves.py`). With much more, the largest state would not fit in a snapshot."""

@@ -2,7 +2,8 @@
 
 If it waited in all of them, one user who has exhausted a personal limit would block a limit that everybody shares. If
 it waited in only one at a time, two busy limits could pass it back and forth forever. So it joins the queue of the
-strictest limit that blocks it, and keeps only its places at stricter ones.
+strictest limit that blocks it, and keeps only its places at stricter ones. Before a long wait, it gives up those too,
+for as long as that does not let anybody overtake it at the limit for which it waits.
 """
 
 from collections.abc import Callable
@@ -19,9 +20,14 @@ def list_queued(claim: ClaimRecord) -> tuple[Resource, ...]:
     return tuple([resource for index, resource in enumerate(claim.resources) if claim.queues >> index & 1])
 
 
-def choose_queues(claim: ClaimRecord, is_ready: Callable[[Resource], bool]) -> int:
+def choose_queues(
+    claim: ClaimRecord, is_ready: Callable[[Resource], bool], is_exhausted: Callable[[Resource], bool]
+) -> int:
     """Return the next value of `claim.queues`. If no limit blocks the claim, it stays where it is."""
     kept, order = 0, _sort_by_rate(claim)
+    for index in order:
+        if is_exhausted(claim.resources[index]):
+            return 1 << index
     for index in order:
         if not is_ready(claim.resources[index]):
             return kept | 1 << index

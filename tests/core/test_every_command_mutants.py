@@ -171,6 +171,8 @@ def test_clearing_without_the_right_is_caught() -> None:
         ("one_window_for_all", "check_lasting"),
         ("combined_out_of_turn", "check_(windows|places)"),
         ("combined_starves", "check_places"),
+        ("never_gives_way", "check_places"),
+        ("always_gives_way", "check_(windows|places)"),
         ("waits_in_every_queue", "check_(windows|places)"),
         ("postponed_move_lost", "check_(windows|elapsed)"),
         ("combined_never_hopeless", "check_hope"),

@@ -78,15 +78,17 @@ def test_a_user_who_waits_for_her_own_limit_does_not_hold_up_a_shared_one(servic
 
 
 @pytest.mark.parametrize("names", ["ab", "ba"])
-def test_two_busy_limits_do_not_starve_a_claim_for_both(service, names):
+@pytest.mark.parametrize("per_ms", [1_000, HOUR_MS])
+def test_two_busy_limits_do_not_starve_a_claim_for_both(service, names, per_ms):
+    single = partial(permit, limit=1, per_ms=per_ms)
     for name in names:  # so that they are never free at the same moment
-        service.run(permit(name, limit=1))
-        service.advance(400)
-    both = service.run(permits(permit("a", limit=1), permit("b", limit=1), wait_ms=c.FOREVER))
+        service.run(single(name))
+        service.advance(per_ms * 4 // 10)
+    both = service.run(permits(single("a"), single("b"), wait_ms=c.FOREVER))
     for name in names * 20:
-        service.run(permit(name, limit=1, wait_ms=c.FOREVER))
+        service.run(single(name, wait_ms=c.FOREVER))
     for _ in range(20):
-        service.advance(100)
+        service.advance(per_ms // 10)
     assert both.claim in service.pop_ended(causes.MARKED)
 
 
@@ -99,14 +101,27 @@ def test_claims_for_the_same_limits_are_served_in_order_whatever_their_costs(ser
     assert service.pop_ended(causes.MARKED) == waiters
 
 
-def test_a_refusal_allows_for_a_first_waiter_that_waits_for_another_limit(service):
+@pytest.mark.parametrize("used_units", [100_000, 99_990])  # with the latter, a cheap call is behind an expensive one
+def test_a_long_wait_for_a_generous_limit_does_not_hold_up_a_stricter_one(service, used_units):
     tokens = partial(permit, "tokens", limit=100_000, per_ms=HOUR_MS)
+    status = service.run(tokens())
+    service.run(permit("shared", limit=2, cost=2))
+    waiters = [service.run(permits(SHARED, tokens(cost=cost), wait_ms=c.FOREVER)).claim for cost in (11, 1)]
+    adjust(service, "tokens", status, used_units)
+    service.advance(1_000)
+    assert service.run(SHARED).cause == causes.MARKED
+    service.advance(HOUR_MS - 1_000)
+    assert service.pop_ended(causes.MARKED) == waiters
+
+
+def test_a_refusal_allows_for_a_first_waiter_that_waits_for_another_limit(service):
+    tokens = partial(permit, "tokens", limit=100_000, per_ms=4_000)
     service.run(tokens(cost=100_000))
     service.run(permit("shared", limit=2, cost=2))
     service.run(permits(SHARED, tokens(), wait_ms=c.FOREVER))
     service.advance(1_000)
-    assert service.run(SHARED) == Throttled(HOUR_MS - 1_000)
-    service.advance(HOUR_MS - 1_000)
+    assert service.run(SHARED) == Throttled(3_000)
+    service.advance(3_000)
     assert service.run(SHARED).cause == causes.MARKED
 
 

@@ -60,7 +60,10 @@ def run_queues(seed: int) -> None:
     """Raise at the first fault."""
     rng = Random(seed)
     budget, grace_ms = rng.choice((1, 2, 4, limits.ENTRY_WORK_MAX)), rng.choice((1, 100))
-    with mock.patch.multiple(limits, ENTRY_WORK_MAX=budget, COMMAND_WORK_MIN=1, ABSENCE_GRACE_MS=grace_ms):
+    exhausted_ms = limits.EXHAUSTED_LIMIT_MS if seed % 2 else 150
+    with mock.patch.multiple(
+        limits, ENTRY_WORK_MAX=budget, COMMAND_WORK_MIN=1, ABSENCE_GRACE_MS=grace_ms, EXHAUSTED_LIMIT_MS=exhausted_ms
+    ):
         service = _Service(version=versions.LATEST)
         for action in rng.choices(list(WEIGHTS), list(WEIGHTS.values()), k=ENTRIES):
             if action == "restore":

@@ -9,6 +9,7 @@ from lessor.core.state import permit_queues
 from lessor.core.state.claims import Claims
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.mark_commands import MarkCommands
+from lessor.core.state.mark_index import Window
 from lessor.core.state.marks import Marks
 from lessor.core.state.records import ClaimRecord, MarkRecord
 from lessor.core.wire.commands import AdjustPermit, Command
@@ -55,6 +56,16 @@ def _combined_starves(choose: Around, self: Claims, claim: ClaimRecord) -> Any:
 @_wraps(Claims, "choose_queues", "a waiter holds up all its limits", CombinedLimits, **COMBINED)
 def _waits_in_every_queue(_: Around, _self: Claims, claim: ClaimRecord) -> int:
     return 2 ** len(claim.resources) - 1
+
+
+@_wraps(Window, "is_exhausted", "a long wait for one limit holds up another", CombinedLimits, **COMBINED)
+def _never_gives_way(*_: Any) -> bool:
+    return False
+
+
+@_wraps(Window, "is_exhausted", "a claim gives way however often it is overtaken", CombinedLimits, **COMBINED)
+def _always_gives_way(is_exhausted: Around, self: Window, _claim: int, *args: Any) -> Any:
+    return is_exhausted(self, 2**62, *args)
 
 
 @_wraps(permit_queues, "_sort_by_rate", "the first limit counts as the strictest", CombinedLimits, **COMBINED)

@@ -51,11 +51,27 @@ class _Queues:
     waiters: dict[int, ClaimRecord]
 
     def is_behind(self, number: int, name: Name, *, surely: bool) -> bool:
+        return bool(self._list_ahead(number, name, surely=surely))
+
+    def _list_ahead(self, number: int, name: Name, *, surely: bool) -> list[Limit]:
         """A session that leaves or returns during the step may or may not count."""
         before, after = self.step.before.absent, self.step.after.absent
         absent = before | after if surely else before & after
         ahead = [claim for claim in self.waiters.values() if claim.claim < number and claim.session not in absent]
-        return any(place.name == name for claim in ahead if not claim.hopeless for place in list_places(claim))
+        ahead.sort(key=lambda claim: claim.claim)
+        return [place for claim in ahead if not claim.hopeless for place in list_places(claim) if place.name == name]
+
+    def is_exhausted(self, number: int, limit: Limit, *, surely: bool) -> bool:
+        """The claim or the first waiter ahead faces a long wait for room, and the claim has not been overtaken."""
+        permits = [
+            (m.ends_at_ms, token, m.claim) for token, m in self.marks.items() if m.name == limit.name and m.units
+        ]
+        if not permits or max(permits)[-1] > number:
+            return False
+        present, possible = (self._list_ahead(number, limit.name, surely=flag) for flag in (True, False))
+        firsts = present[:1] if present == possible else [] if surely else possible
+        soon_ms = self.step.after.clock_ms + limits.EXHAUSTED_LIMIT_MS
+        return not all(each.fits(self.marks, soon_ms) for each in (limit, *firsts))
 
     def blocks(self, number: int, limit: Limit, *, surely: bool) -> bool:
         return not limit.fits(self.marks, self.step.after.clock_ms) or self.is_behind(number, limit.name, surely=surely)
@@ -68,6 +84,12 @@ class _Queues:
         if old == new:
             return
         *kept, joined = new
+        if old and all(self.is_behind(number, limit.name, surely=True) for limit in old):
+            yield f"claim {number} moves although it is first in no queue"
+        if not kept and self.is_exhausted(number, joined, surely=False):
+            return
+        if any(self.is_exhausted(number, limit, surely=True) for limit in list_limits(claim)):
+            yield f"claim {number} holds up {new} during a long wait for one limit"
         stricter = [limit for limit in list_limits(claim) if limit.rank < joined.rank]
         only_paused = after.is_paused and not (old or stricter)
         if not (self.blocks(number, joined, surely=False) or only_paused) or set(kept) - set(old):
@@ -76,14 +98,13 @@ class _Queues:
             yield f"claim {number} waits at {joined} although a stricter limit blocks it"
         if any(limit in old and limit not in kept for limit in stricter):
             yield f"claim {number} gives up a place in {old} for the more generous {joined}, so it can starve"
-        if old and all(self.is_behind(number, limit.name, surely=True) for limit in old):
-            yield f"claim {number} moves although it is first in no queue"
 
 
 def check_places(step: Step) -> Iterator[str]:
     """A claim waits at the strictest limit that blocks it, and nobody overtakes it there.
 
-    It gives up a place only for one at a stricter limit, which is why the earliest claim cannot starve.
+    It gives up a place only for one at a stricter limit, or at an exhausted one where it has not been overtaken. That
+    is why the earliest claim cannot starve.
     """
     if step.before.version < versions.COMBINED_LIMITS:
         return
