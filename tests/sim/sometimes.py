@@ -116,6 +116,7 @@ RARE: Final = (
     "an overdue pinned lease that changed hands",
     "an older holder kept out by its token",
     "a mark restored from a backup",
+    "a refusal repeated by a client",
 )
 """Only a few of 2,000 worlds reach these, so they are not required. `lessor sim --json` still counts them."""
 
