@@ -55,7 +55,8 @@ def _encode(value: object) -> bytes:
             return b"d" + b"".join(sorted(map(_hash, value.items())))
     raise BadRequest(
         f"a fingerprint cannot contain a value of type {type(value).__name__}; return the fields that matter, such as "
-        "strings, bytes, numbers, Decimals or UUIDs, in a list or a plain dict"
+        "strings, bytes, numbers, Decimals or UUIDs, in a list or a plain dict. For a Pydantic model, return "
+        'model.model_dump(mode="json")'
     )
 
 
