@@ -36,7 +36,7 @@ LIKELY_SEEDS = {
     "elapsed_permit_adjusted": 1,
     "move_beyond_the_budget": 1,
     "longer_timeout": 1,
-    "end_of_the_pause": 4,
+    "end_of_the_pause": 6,
     "new_hope": 5,
     "permits_in_a_quota": 5,
     "mark_is_longest_lease": 10,

@@ -18,7 +18,7 @@ FIRST_SEED = 1
 LIKELY_SEEDS = {
     "elapsed_permit_counts": 136,
     "stuck_behind_mark": 9,
-    "refusal_outlives_retry": 6,
+    "refusal_outlives_retry": 2,
     "result_lost": 8,
     "result_blocks_mark": 8,
     "result_dropped": 8,
