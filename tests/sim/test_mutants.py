@@ -16,7 +16,7 @@ pytestmark = pytest.mark.mutants
 
 FIRST_SEED = 1
 LIKELY_SEEDS = {
-    "elapsed_permit_counts": 136,
+    "elapsed_permit_counts": 4,
     "stuck_behind_mark": 9,
     "refusal_outlives_retry": 2,
     "result_lost": 8,
