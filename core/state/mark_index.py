@@ -81,12 +81,17 @@ class Window:
         return sum(map(attrgetter("units"), islice(permits, ending))) >= excess, ending
 
     def is_exhausted(self, claim: int, resource: Resource, now_ms: int, passed_over: PassedOver) -> bool:
-        """Return whether a claim faces a long wait for room, and no later claim has the permit that ends last."""
+        """Return whether a claim, or the first waiter ahead of it, faces a long wait for room."""
         soon_ms = now_ms + limits.EXHAUSTED_LIMIT_MS
-        if not self.permits or self.permits[-1].ends_at_ms <= soon_ms or self.permits[-1].claim > claim:
+        if not self.permits or self.permits[-1].ends_at_ms <= soon_ms:
             return False
         ahead = self.waiting[first].resources if (first := passed_over.head(self.waiting)) < claim else ()
         return any(self.estimate_room_ms(item) > soon_ms for item in (resource, *ahead) if item.path == resource.path)
+
+    def is_starving(self, claim: ClaimRecord, resource: Resource, now_ms: int) -> bool:
+        """Return whether a claim has waited for a whole window, and a later one has the permit that ends last."""
+        has_waited = now_ms - claim.since_ms >= claim.windows_ms[claim.resources.index(resource)]
+        return has_waited and bool(self.permits) and self.permits[-1].claim > claim.claim
 
     def estimate_room_ms(self, resource: Resource) -> int:
         """Return when a claim would fit if nobody were waiting, or 0 if it does now."""

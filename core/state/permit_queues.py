@@ -3,7 +3,7 @@
 If it waited in all of them, one user who has exhausted a personal limit would block a limit that everybody shares. If
 it waited in only one at a time, two busy limits could pass it back and forth forever. So it joins the queue of the
 strictest limit that blocks it, and keeps only its places at stricter ones. Before a long wait, it gives up those too,
-for as long as that does not let anybody overtake it at the limit for which it waits.
+unless it is starving.
 """
 
 from collections.abc import Callable

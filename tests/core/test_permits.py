@@ -78,8 +78,10 @@ def test_a_user_who_waits_for_her_own_limit_does_not_hold_up_a_shared_one(servic
 
 
 @pytest.mark.parametrize("names", ["ab", "ba"])
-@pytest.mark.parametrize("per_ms", [1_000, HOUR_MS])
-def test_two_busy_limits_do_not_starve_a_claim_for_both(service, names, per_ms):
+@pytest.mark.parametrize(
+    ("per_ms", "windows"), [(1_000, 2), (HOUR_MS, 3)]
+)  # in a long wait, it gives way for one window
+def test_two_busy_limits_do_not_starve_a_claim_for_both(service, names, per_ms, windows):
     single = partial(permit, limit=1, per_ms=per_ms)
     for name in names:  # so that they are never free at the same moment
         service.run(single(name))
@@ -87,7 +89,7 @@ def test_two_busy_limits_do_not_starve_a_claim_for_both(service, names, per_ms):
     both = service.run(permits(single("a"), single("b"), wait_ms=c.FOREVER))
     for name in names * 20:
         service.run(single(name, wait_ms=c.FOREVER))
-    for _ in range(20):
+    for _ in range(10 * windows):
         service.advance(per_ms // 10)
     assert both.claim in service.pop_ended(causes.MARKED)
 
@@ -112,6 +114,15 @@ def test_a_long_wait_for_a_generous_limit_does_not_hold_up_a_stricter_one(servic
     assert service.run(SHARED).cause == causes.MARKED
     service.advance(HOUR_MS - 1_000)
     assert service.pop_ended(causes.MARKED) == waiters
+
+
+def test_a_user_who_overtakes_her_own_call_does_not_hold_up_a_shared_limit(service):
+    tokens = partial(permit, "tokens", limit=100_000, per_ms=HOUR_MS)
+    service.run(permit("shared", limit=2, cost=2))
+    service.run(permits(SHARED, tokens(), wait_ms=c.FOREVER))
+    assert service.run(permits(permit("other", limit=1), tokens(cost=100_000))).cause == causes.MARKED
+    service.advance(1_000)
+    assert service.run(SHARED).cause == causes.MARKED
 
 
 def test_a_refusal_allows_for_a_first_waiter_that_waits_for_another_limit(service):

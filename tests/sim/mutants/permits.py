@@ -63,9 +63,9 @@ def _never_gives_way(*_: Any) -> bool:
     return False
 
 
-@_wraps(Window, "is_exhausted", "a claim gives way however often it is overtaken", CombinedLimits, **COMBINED)
-def _always_gives_way(is_exhausted: Around, self: Window, _claim: int, *args: Any) -> Any:
-    return is_exhausted(self, 2**62, *args)
+@_wraps(Window, "is_starving", "a claim gives way however often it is overtaken", CombinedLimits, **COMBINED)
+def _always_gives_way(*_: Any) -> bool:
+    return False
 
 
 @_wraps(permit_queues, "_sort_by_rate", "the first limit counts as the strictest", CombinedLimits, **COMBINED)

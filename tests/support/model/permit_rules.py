@@ -61,12 +61,15 @@ class _Queues:
         ahead.sort(key=lambda claim: claim.claim)
         return [place for claim in ahead if not claim.hopeless for place in list_places(claim) if place.name == name]
 
-    def is_exhausted(self, number: int, limit: Limit, *, surely: bool) -> bool:
-        """The claim or the first waiter ahead faces a long wait for room, and the claim has not been overtaken."""
+    def is_exhausted(self, claim: ClaimRecord, limit: Limit, *, surely: bool) -> bool:
+        """The claim or the first waiter ahead faces a long wait for room, and the claim is not starving."""
+        number, waited_ms = claim.claim, self.step.after.clock_ms - claim.since_ms
         permits = [
             (m.ends_at_ms, token, m.claim) for token, m in self.marks.items() if m.name == limit.name and m.units
         ]
-        if not permits or max(permits)[-1] > number:
+        if not permits or (
+            max(permits)[-1] > number and waited_ms >= claim.windows_ms[list_limits(claim).index(limit)]
+        ):
             return False
         present, possible = (self._list_ahead(number, limit.name, surely=flag) for flag in (True, False))
         firsts = present[:1] if present == possible else [] if surely else possible
@@ -86,9 +89,9 @@ class _Queues:
         *kept, joined = new
         if old and all(self.is_behind(number, limit.name, surely=True) for limit in old):
             yield f"claim {number} moves although it is first in no queue"
-        if not kept and self.is_exhausted(number, joined, surely=False):
+        if not kept and claim.windows_ms and self.is_exhausted(claim, joined, surely=False):
             return
-        if any(self.is_exhausted(number, limit, surely=True) for limit in list_limits(claim)):
+        if claim.windows_ms and any(self.is_exhausted(claim, limit, surely=True) for limit in list_limits(claim)):
             yield f"claim {number} holds up {new} during a long wait for one limit"
         stricter = [limit for limit in list_limits(claim) if limit.rank < joined.rank]
         only_paused = after.is_paused and not (old or stricter)
@@ -103,8 +106,8 @@ class _Queues:
 def check_places(step: Step) -> Iterator[str]:
     """A claim waits at the strictest limit that blocks it, and nobody overtakes it there.
 
-    It gives up a place only for one at a stricter limit, or at an exhausted one where it has not been overtaken. That
-    is why the earliest claim cannot starve.
+    It gives up a place only for one at a stricter limit, or at an exhausted one that has not let later claims pass
+    it after a whole window. That is why the earliest claim cannot starve.
     """
     if step.before.version < versions.COMBINED_LIMITS:
         return
