@@ -79,7 +79,7 @@ class Permit:
             return False
         self._info, self._received_ms = expect(result, PermitInfo), now_ms()
         if cost < self._cost:
-            self._connection.refusals.forget(self._namespace, self._resource.path)
+            self._connection.refusals.on_freed(self._namespace, self._resource.path, now_ms())
         self._cost = cost
         return True
 

@@ -90,11 +90,12 @@ async def _try_unless_flooded(
     connection: AsyncConnection, claim: Claim | ClaimPermits, marks: UnusedMarks
 ) -> ClaimStatus:
     connection.check_open()
-    for limit, resource in zip(_list_limits(claim), claim.resources, strict=True):
-        if retry_after_ms := connection.refusals.repeat(limit, resource.count, now_ms()):
-            # A loop of such calls must not starve the other tasks.  # asyncio only
-            await connection.sleep(0)  # asyncio only
-            raise _make_refusal(limit, retry_after_ms)
+    pairs, repeat = zip(_list_limits(claim), claim.resources, strict=True), connection.refusals.repeat
+    retry_after_ms, limit = max([(repeat(limit, resource.count, now_ms()), limit) for limit, resource in pairs])
+    if retry_after_ms:
+        # A loop of such calls must not starve the other tasks.  # asyncio only
+        await connection.sleep(0)  # asyncio only
+        raise _make_refusal(limit, retry_after_ms)
     return await _try(connection, claim, marks)
 
 
@@ -144,8 +145,8 @@ def _check_result(
         connection.refusals.record(limit, cost, result.retry_after_ms, asked_ms=asked_ms, now_ms=now_ms())
         raise _make_refusal(limit, result.retry_after_ms)
     status = expect(result, ClaimStatus)
-    for resource in claim.resources:
-        connection.refusals.forget(claim.namespace, resource.path, upto_cost=resource.count)
+    for limit, resource in zip(_list_limits(claim), claim.resources, strict=True):
+        connection.refusals.on_granted(limit, resource.count)
     return status
 
 

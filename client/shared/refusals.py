@@ -1,7 +1,7 @@
 """Lets a client repeat a rate limit's refusal during a flood, instead of costing the service a log entry for each.
 
 This can only refuse, so it never lets a limit be exceeded (P16 in docs/reference/guarantees.md). It takes no lock,
-which a fork or an interrupt could leave held. A race between threads at worst causes another request.
+which a fork or an interrupt could leave held. Threads that race can lose a record, which costs another request.
 """
 
 from collections import deque
@@ -46,16 +46,20 @@ class Refusals:
     """The recent refusals of one client. All times are on its own clock."""
 
     def __init__(self) -> None:
-        self._by_name: dict[tuple[str, tuple[str, ...]], tuple[Limit, _Pressure]] = {}
+        self._by_limit: dict[Limit, _Pressure] = {}
+        self._freed_ms: dict[tuple[str, tuple[str, ...]], int] = {}
+        self._all_freed_ms = -1
 
     def repeat(self, limit: Limit, cost: int, now_ms: int) -> int:
         """Return the time to wait with which to refuse a call, or 0 if it must ask the service."""
-        known, pressure = self._by_name.get(limit[:2]) or (None, None)
-        if pressure is None or known != limit:
+        if (pressure := self._by_limit.get(limit)) is None:
             return 0
         if len(pressure.refused_ms) < FLOOD_REFUSALS or now_ms - pressure.refused_ms[0] >= REPEAT_MS:
             return 0
-        matches = [refusal for refusal in pressure.refusals if refusal.cost <= cost and refusal.is_current(now_ms)]
+        freed_ms = self._freed_ms.get(limit[:2], self._all_freed_ms)
+        matches = [
+            it for it in pressure.refusals if it.cost <= cost and it.asked_ms > freed_ms and it.is_current(now_ms)
+        ]
         if not matches:
             return 0
         closest = matches[0]
@@ -67,18 +71,23 @@ class Refusals:
 
     def record(self, limit: Limit, cost: int, retry_after_ms: int, *, asked_ms: int, now_ms: int) -> None:
         """Remember a refusal by the service."""
-        known, pressure = self._by_name.get(limit[:2]) or (None, None)
-        if pressure is None or known != limit:
-            if len(self._by_name) >= LIMITS_MAX:
-                self._by_name.clear()
-            pressure = _Pressure()
-            self._by_name[limit[:2]] = limit, pressure
+        if (pressure := self._by_limit.get(limit)) is None:
+            if len(self._by_limit) >= LIMITS_MAX:
+                self._by_limit.clear()
+            pressure = self._by_limit[limit] = _Pressure()
         pressure.refused_ms.append(now_ms)
         others = [other for other in pressure.refusals if other.cost != cost and other.is_current(now_ms)]
         refusals = [_Refusal(cost, asked_ms, retry_after_ms, now_ms), *others]
         pressure.refusals = sorted(refusals, key=lambda refusal: -refusal.cost)[-COSTS_MAX:]
 
-    def forget(self, namespace: str, path: tuple[str, ...], *, upto_cost: float = float("inf")) -> None:
-        """Ask the service again, because a name has had room."""
-        if (entry := self._by_name.get((namespace, path))) is not None:
-            entry[1].refusals = [refusal for refusal in entry[1].refusals if refusal.cost > upto_cost]
+    def on_granted(self, limit: Limit, cost: int) -> None:
+        """Forget the refusals that a permit has proved to be out of date."""
+        if (pressure := self._by_limit.get(limit)) is not None:
+            pressure.refusals = [refusal for refusal in pressure.refusals if refusal.cost > cost]
+
+    def on_freed(self, namespace: str, path: tuple[str, ...], now_ms: int) -> None:
+        """Ignore all refusals of a name so far, including those that other threads have yet to record."""
+        if len(self._freed_ms) >= LIMITS_MAX:
+            self._all_freed_ms = now_ms
+            self._freed_ms.clear()
+        self._freed_ms[namespace, path] = now_ms

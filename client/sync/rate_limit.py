@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import sys
 import warnings
 from collections.abc import Callable, Iterable
@@ -18,9 +19,10 @@ from ...core.wire.resources import Resource
 from ..durations import Duration, mark_to_milliseconds
 from ..errors import BadRequest, LockMisused
 from ..resources import Name, to_exact_resource, to_resource_template, units
+from ..shared import functions
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options
 from ..shared.client_ref import ClientRef
-from ..shared.functions import ensure_started, is_generator_function, prepare_decorator
+from ..shared.functions import is_generator_function, prepare_decorator
 from ..shared.generators import wrap_generator
 from ..shared.name_function import NameFunction
 from ..shared.recipes import check_count
@@ -79,7 +81,7 @@ def rate_limit(
     limit = check_count("limit", limit)
     resource = units(to_resource_template(name).path, 1 if callable(cost) else _check_cost(cost, limit), limit)
     options: AcquireOptions[Lease] = parse_acquire_options(resource, None, timeout, allow_async=False)
-    return RateLimit(
+    return (_ComputedCost if callable(cost) else RateLimit)(
         ClientRef(LeaseClient) if client is None else client._ref(),
         name if callable(name) else None,
         replace(options, outlives_task=True),
@@ -140,19 +142,23 @@ class _Limiter(BlockingOnly):
             cost_of = None if compute_cost is None else NameFunction(compute_cost, function, role="cost")
             plans.append((resource, name_of, cost_of))
 
+        # A wrapper that is pickled by value must work on 0.8.0, so a plain limit uses only names that exist there.
+        def take(args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+            if type(self) is RateLimit:
+                self._take_permit((resource if name_of is None else to_exact_resource(name_of(args, kwargs))).path)
+            else:
+                self._take(self._compute_resources(plans, args, kwargs))
+
         if is_generator_function(function):
-
-            def take(args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-                self._take(_compute_resources(plans, args, kwargs))
-
             return cast("F", wrap_generator(function, take, allow_async=False))
 
         call: Callable[..., Any] = function
 
         @functools.wraps(function)
         def wrapper(*args: Any, **kwargs: Any) -> Any:
-            self._take(_compute_resources(plans, args, kwargs))
-            return ensure_started(function, call(*args, **kwargs))
+            take(args, kwargs)
+            result = call(*args, **kwargs)
+            return functions.ensure_started(function, result) if inspect.iscoroutine(result) else result
 
         return cast("F", wrapper)
 
@@ -172,6 +178,16 @@ class _Limiter(BlockingOnly):
                     f"a rate limit whose {role} is a function can only be a decorator; pass the {role} itself"
                 )
         return tuple([part._options.resources[0] for part in self._list_parts()])
+
+    @staticmethod
+    def _compute_resources(plans: list[_Plan], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Resource, ...]:
+        resources = []
+        for fixed, name_of, cost_of in plans:
+            path = fixed.path if name_of is None else to_exact_resource(name_of(args, kwargs)).path
+            cost = fixed.count if cost_of is None else cost_of(args, kwargs)
+            is_zero = type(cost) is int and cost == 0  # `len(text) // 4` must not fail on a short text
+            resources.append(Resource(path, fixed.mode, 1 if is_zero else _check_cost(cost, fixed.limit), fixed.limit))
+        return tuple(resources)
 
     def _take(self, resources: tuple[Resource, ...]) -> tuple[Permit, ...]:
         parts = self._list_parts()
@@ -211,8 +227,11 @@ class RateLimit(_Limiter):
         return (self,)
 
     def _take_permit(self, path: tuple[str, ...]) -> None:
-        """Serve the decorated functions that 0.8.0 has pickled by value."""
         self._take((replace(self._options.resources[0], path=path),))
+
+
+class _ComputedCost(RateLimit):
+    """A limit whose cost is a function. Release 0.8.0 would ignore that, so it must fail to load one."""
 
 
 class _Combination(_Limiter):
@@ -231,16 +250,6 @@ class _Combination(_Limiter):
 
 _Plan = tuple[Resource, NameFunction[Name] | None, NameFunction[int] | None]
 """One limit of a decorator, with the functions that compute each call's name and cost."""
-
-
-def _compute_resources(plans: list[_Plan], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Resource, ...]:
-    resources = []
-    for fixed, name_of, cost_of in plans:
-        path = fixed.path if name_of is None else to_exact_resource(name_of(args, kwargs)).path
-        cost = fixed.count if cost_of is None else cost_of(args, kwargs)
-        is_zero = type(cost) is int and cost == 0  # an estimate such as `len(text) // 4` must not fail on a short text
-        resources.append(Resource(path, fixed.mode, 1 if is_zero else _check_cost(cost, fixed.limit), fixed.limit))
-    return tuple(resources)
 
 
 class _Dismissed:

@@ -53,4 +53,18 @@ def test_a_flood_on_many_names_takes_bounded_memory():
     refusals = Refusals()
     for user in range(LIMITS_MAX + 1):
         refusals.record(("default", (str(user),), 1, 1_000), 1, 500, asked_ms=0, now_ms=0)
-    assert len(refusals._by_name) <= LIMITS_MAX
+        refusals.on_freed("default", (str(user),), 0)
+    assert max(len(refusals._by_limit), len(refusals._freed_ms)) <= LIMITS_MAX
+
+
+def test_a_refusal_that_was_in_flight_when_a_permit_was_given_back_is_not_repeated():
+    refusals = flooded()
+    refusals.on_freed(*LIMIT[:2], 20)
+    refusals.record(LIMIT, 5, 50_000, asked_ms=20, now_ms=30)
+    assert not refusals.repeat(LIMIT, 5, 40)
+
+
+def test_another_limit_on_the_same_name_does_not_end_a_flood():
+    refusals = flooded()
+    refusals.record((*LIMIT[:2], 11, 60_000), 5, 50_000, asked_ms=20, now_ms=30)
+    assert refusals.repeat(LIMIT, 5, 40)

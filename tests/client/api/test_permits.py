@@ -6,6 +6,7 @@ import pickle
 from functools import reduce
 from unittest.mock import Mock
 
+import cloudpickle
 import pytest
 
 import lessor
@@ -157,3 +158,21 @@ def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_an
                     with pytest.raises(lessor.ClusterTooOld):
                         use()
         process.communicate("", timeout=120)
+
+
+LOAD_AND_CALL = """
+import pickle, sys
+for line in sys.stdin:
+    try:
+        print(pickle.loads(bytes.fromhex(line))("ran"))
+    except AttributeError:
+        print("refused")
+"""
+
+
+@pytest.mark.slow
+def test_release_0_8_0_runs_a_pickled_plain_limit_and_refuses_what_it_would_ignore(client, old):
+    plain, computed = hourly(client, lambda text: text, 1), hourly(client, "b", 9, cost=lambda: 9)
+    lines = [cloudpickle.dumps(item).hex() for item in (plain(lambda text: text), computed, plain & computed)]
+    with start_old(old, "-c", LOAD_AND_CALL) as process:
+        assert process.communicate("\n".join(lines), timeout=120)[0].split() == ["ran", "refused", "refused"]
