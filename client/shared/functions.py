@@ -93,7 +93,8 @@ def check_decorated(
         return
     # A plain wrapper around a coroutine function still returns a coroutine. For the blocking client, it may run it.
     inner = inspect.unwrap(function, stop=_defers_body) if allow_async else function
-    is_async = is_coroutine_function(inner) or _matches(inner, inspect.isasyncgenfunction)
+    is_awaited = _may_return_coroutine(inner) if allow_async else is_coroutine_function(inner)
+    is_async = is_awaited or _matches(inner, inspect.isasyncgenfunction)
     if holds_lease and is_generator_function(inner):
         block = "async with lessor.aio.lock(...)" if is_async else "with lessor.lock(...)"
         raise BadRequest(
@@ -221,13 +222,23 @@ def _accepts_arguments(function: Callable[..., object], arg_count: int) -> bool:
 
 
 def is_coroutine_function(function: object) -> bool:
+    """Return whether this is an `async def`. A marker is no proof, since `wraps` copies it to blocking wrappers."""
+    return _matches(function, _has_coroutine_code)
+
+
+def _has_coroutine_code(function: object) -> bool:
+    flags = getattr(getattr(function, "__code__", None), "co_flags", 0)
+    return inspect.iscoroutinefunction(function) and bool(flags & inspect.CO_COROUTINE)
+
+
+def _may_return_coroutine(function: object) -> bool:
     # Before Python 3.12, only asyncio recognizes the plain functions that Django marks as asynchronous views.
     module = sys.modules.get("asyncio") if sys.version_info < (3, 12) else None
     return _matches(function, getattr(module, "iscoroutinefunction", inspect.iscoroutinefunction))
 
 
 def _defers_body(function: object) -> bool:
-    return is_coroutine_function(function) or is_generator_function(function)
+    return _may_return_coroutine(function) or is_generator_function(function)
 
 
 def is_generator_function(function: object) -> bool:

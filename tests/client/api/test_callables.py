@@ -48,6 +48,14 @@ def traced(function):
     return functools.wraps(function)(lambda *args, **kwargs: function(*args, **kwargs))  # noqa: PLW0108 - hides its kind
 
 
+async_view = asgiref.markcoroutinefunction(lambda key: coroutine(key=key))
+
+
+def made_blocking(function):
+    """`wraps` also copies the marker of a coroutine function."""
+    return functools.wraps(function)(lambda key: asgiref.async_to_sync(function)(key))  # noqa: PLW0108 - a function
+
+
 def on(function):
     return lambda decorate: decorate(function)
 
@@ -62,6 +70,7 @@ def as_task(decorate):
 
 
 OK = ""
+UNKNOWABLE = None  # it looks like a wrapper that returns a coroutine, so the refusal is left to asgiref
 AIO, NO_AIO = r"use lessor\.aio", r"without `\.aio`"
 CONSUME, BELOW, INNER, METHOD = "consumes? it", "decorator below", "decorate (the|its) `async def`", "the method"
 
@@ -78,7 +87,9 @@ KINDS = {  # the advice of a decorator with a lease, blocking and in asyncio, an
     "async instance": (on(AsyncView()), AIO, OK, AIO, OK),
     "async partial": (on(functools.partial(coroutine)), AIO, OK, AIO, OK),
     "async method_decorator": (on_method(AsyncView), AIO, OK, AIO, OK),
-    "async as_view": (on(asgiref.markcoroutinefunction(lambda key: coroutine(key=key))), AIO, OK, AIO, OK),
+    "async as_view": (on(async_view), INNER, OK, INNER, OK),
+    "async as_view, made blocking": (on(made_blocking(async_view)), OK, UNKNOWABLE, OK, UNKNOWABLE),
+    "sync_to_async, made blocking": (on(made_blocking(asgiref.sync_to_async(plain))), OK, UNKNOWABLE, OK, UNKNOWABLE),
     "sync_to_async": (on(asgiref.sync_to_async(plain)), AIO, OK, AIO, OK),
     "traced coroutine function": (on(traced(coroutine)), INNER, OK, INNER, OK),
     "async dispatch": (on(lambda key: coroutine(key=key)), INNER, INNER, INNER, INNER),
@@ -141,7 +152,11 @@ def test_a_callable_is_guarded_or_refused_with_advice(node, client, decorator, i
         other = lessor.aio.connect(node.endpoints, client.namespace)
         for kind, (_, *outcomes) in KINDS.items():
             print(kind)
-            if advice := outcomes[2 * (decorator in LIMITS) + is_async]:
+            if (advice := outcomes[2 * (decorator in LIMITS) + is_async]) is UNKNOWABLE:
+                with pytest.raises(RuntimeError, match="AsyncToSync"):
+                    call(kind)
+                continue
+            if advice:
                 with pytest.raises(lessor.BadRequest, match=advice) as refusal:
                     call(kind)
                 assert decorator in LEASES or "lease" not in str(refusal.value)
@@ -153,6 +168,15 @@ def test_a_callable_is_guarded_or_refused_with_advice(node, client, decorator, i
             elif decorator == "once":
                 assert call(kind) is lessor.SKIPPED
         runner.run(other.close())
+
+
+@pytest.mark.parametrize("function", [async_view, asgiref.sync_to_async(plain)], ids=["as_view", "sync_to_async"])
+def test_a_copied_marker_does_not_disqualify_a_callback_or_a_transaction(client, function):
+    from lessor.adapters.django import locked_transaction
+
+    locked_transaction("x")(made_blocking(function))
+    with client.lock("x", on_lost=made_blocking(function)) as lease:
+        assert lease.held
 
 
 def test_a_limited_generator_takes_one_permit_when_it_starts(client):
