@@ -61,10 +61,12 @@ class Period:
         """Return whether it is too late to start this period's run."""
         return wall_ms >= self.end_ms + min(self.length_ms // 10, LATE_MS_MAX)
 
-    def is_meant_for_next(self, called_ms: int, run_age_ms: int) -> bool:
-        """Return whether a call that finds this period used is early for the next run, rather than a duplicate."""
+    def find_early_wait_ms(self, called_ms: int, now_ms: int, run_age_ms: int) -> int | None:
+        """Return how long a call that finds this period used must wait for the next, or None if it is a duplicate."""
+        elapsed_ms = max(0, now_ms - called_ms)  # a stall must not turn a duplicate into an early call
         is_near_end = self.end_ms - called_ms <= min(self.length_ms // 10, EARLY_MS_MAX)
-        return is_near_end and 2 * run_age_ms > self.length_ms
+        is_run_old = 2 * (run_age_ms - elapsed_ms) > self.length_ms
+        return max(0, self.end_ms - called_ms - elapsed_ms) if is_near_end and is_run_old else None
 
     def limit_wait(self, timeout: float | None, wall_ms: int) -> float:
         """Shorten a timeout in seconds, because there is nothing to wait for once the period is over."""

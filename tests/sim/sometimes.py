@@ -117,6 +117,7 @@ RARE: Final = (
     "an older holder kept out by its token",
     "a mark restored from a backup",
     "a refusal repeated by a client",
+    "an early call that waits",  # only with `scheduled`; `test_jobs` requires it
 )
 """Only a few of 2,000 worlds reach these, so they are not required. `lessor sim --json` still counts them."""
 

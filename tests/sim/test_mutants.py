@@ -34,6 +34,12 @@ LIKELY_SEEDS = {
     "adjusted_twice": 6,
     "elapsed_permit_adjusted": 19,
     "period_never_over": 25,
+    "early_call_dropped": 4,
+    "duplicate_takes_next": 2,
+    "distant_period_taken": 4,
+    "delay_ages_run": 6,
+    "early_call_runs_at_once": 4,
+    "early_mark_too_short": 20,
 }
 
 EVERY = int(os.environ.get("LESSOR_MUTANTS_EVERY", "1"))

@@ -74,11 +74,9 @@ def choose_period(
     period = find_period(length_ms, called_ms)
     if not (ages_ms := _list_run_ages(client, jobs, period, deadline)):
         return period, False
-    elapsed_ms = max(0, read_wall_ms() - called_ms)  # a stall must not turn a duplicate into an early call
-    if not period.is_meant_for_next(called_ms, min(ages_ms) - elapsed_ms):
+    if (wait_ms := period.find_early_wait_ms(called_ms, read_wall_ms(), min(ages_ms))) is None:
         return period, True
-    period = find_period(length_ms, period.end_ms)
-    seconds = max(0, period.start_ms - called_ms - elapsed_ms) / 1000
+    period, seconds = find_period(length_ms, period.end_ms), wait_ms / 1000
     client._connection.sleep(seconds)  # noqa: SLF001 - package-private
     deadline.postpone(seconds)
     return period, bool(_list_run_ages(client, jobs, period, deadline))

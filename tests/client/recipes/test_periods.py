@@ -219,4 +219,4 @@ def test_only_an_early_call_waits_for_the_next_period(
 
 
 def test_a_call_waits_for_at_most_a_tenth_of_a_period():
-    assert [Period(0, 4000).is_meant_for_next(called_ms, 3000) for called_ms in (3599, 3600)] == [False, True]
+    assert [Period(0, 4000).find_early_wait_ms(now_ms, now_ms, 3000) for now_ms in (3599, 3600)] == [None, 400]

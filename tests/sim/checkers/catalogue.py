@@ -23,6 +23,7 @@ from ..marks.checkers import (
     OneOfAPool,
     WaitersBehindMarks,
 )
+from ..marks.jobs import EarlyCalls
 from ..marks.permits import CombinedLimits, RepeatedRefusals
 from ..marks.results import ReplayedResults
 from ..waiting.checkers import AbsentWaiters, DisturbedWaiters, FreshPermits, PermitQueues, PoolGrants
@@ -87,6 +88,7 @@ MARKS: tuple[type[Checker], ...] = (
     CombinedLimits,
     RepeatedRefusals,
     OncePerPeriod,
+    EarlyCalls,
     OneOfAPool,
     CountedLosses,
 )

@@ -69,7 +69,7 @@ class MarkApplication(Application):
 
     @property
     def _wall_ms(self) -> int:
-        return self.world.now_us // MS + SKEWS_MS[self.client.number % len(SKEWS_MS)]
+        return read_wall_ms(self.client.number, self.world.now_us)
 
     def _schedule_marking(self) -> None:
         self._later(self.world.options.think_ms * (0.05 + 0.9 * self.world.random()), self._use_marks)
@@ -206,6 +206,10 @@ class MarkApplication(Application):
 
         if lease.has_ended:
             protocol.release(lease, on_done=mark_late, deadline_ms=self._deadline())
+
+
+def read_wall_ms(client: int, true_us: int) -> int:
+    return true_us // MS + SKEWS_MS[client % len(SKEWS_MS)]
 
 
 def choose_fingerprint(op: Op) -> bytes:

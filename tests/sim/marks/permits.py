@@ -110,7 +110,7 @@ class RepeatedRefusals(StepChecker):
         if isinstance(step.operation, Claim) and isinstance(step.result, Throttled):
             op = self.world.history.acquires[step.operation.holder]
             if op.name == FLOODED:
-                self.refusals[op] = self.world.now_us + _to_true_us(min(REPEAT_MS_MAX, step.result.retry_after_ms))
+                self.refusals[op] = self.world.now_us + to_true_us(min(REPEAT_MS_MAX, step.result.retry_after_ms))
         yield from ()
 
     def call_ended(self, op: Op) -> None:
@@ -118,11 +118,11 @@ class RepeatedRefusals(StepChecker):
             return
         self.world.mark("a refusal repeated by a client")
         ends_us = [end_us for call, end_us in self.refusals.items() if call.client == op.client and call.end_us]
-        ends_us += [self.since_us + _to_true_us(REPEAT_MS_MAX)] if self.since_us else []
+        ends_us += [self.since_us + to_true_us(REPEAT_MS_MAX)] if self.since_us else []
         if op.end_us > max(ends_us, default=0):
             raise self.fail(f"the last refusal by the service was good until {max(ends_us, default=0)}: {op}")
 
 
-def _to_true_us(duration_ms: int) -> int:
+def to_true_us(duration_ms: int) -> int:
     """Allow for a slow clock that counts whole milliseconds."""
     return int((duration_ms + 1) * MS * (1 + limits.CLOCK_RATE_DRIFT_PPM / 1_000_000))
