@@ -90,7 +90,7 @@ ALL_OPERATIONS = [
     ),
     AdjustPermit("default", ("a",), 1, 2),
     *(Unblock(1, "its host is off"), ListTombstones(*LOCATION, 7)),
-    *(Complete(7, 1, 0, "", bytes(32), b"j1"), CompleteLate(*LOCATION, "host", 1000, bytes(32), b"j1")),
+    *(Complete(1, 1, 0, "", bytes(32), b"j1"), CompleteLate(*LOCATION, "host", 1000, bytes(32), b"j1")),
     ReadResult(*LOCATION, bytes(32), 100),
     *(ClearMarks(*LOCATION, True, "a replay"), ListMarks(*LOCATION, True, 7, 10)),
     ReadEvents(*LOCATION, below=True, after=7, limit=100),
