@@ -9,6 +9,7 @@ from lessor.core import limits
 from lessor.core.errors import BadRequest
 from lessor.core.wire import causes, versions
 from lessor.core.wire import commands as c
+from lessor.core.wire.access import Allow, Grant, Right
 from lessor.core.wire.compat import downgrade_for_client
 from lessor.core.wire.inspection import ListBlockers
 from lessor.core.wire.requests import Notice, Response
@@ -174,6 +175,13 @@ def test_an_older_client_is_not_sent_the_details_of_its_permit(service):
     assert status.permits == (PermitInfo(status.token, 1, 1_000),)
     assert downgrade_for_client(Response(1, 1, status), versions.MARKS).result.permits == ()
     assert downgrade_for_client(Notice(1, 1, status), versions.MARKS).status.permits == ()
+
+
+def test_a_key_that_may_not_see_a_limit_is_not_told_its_usage(service):
+    service.run(Allow("eve", bytes(32), (Grant(Right.MANAGE, "default", ("own",)),)))
+    ping = c.Ping((service.run(SHARED).claim,))
+    assert service.execute_as("ann", ping, service.admin).claims[0].permits
+    assert not service.execute_as("eve", ping, service.admin).claims[0].permits
 
 
 # --- the true cost ---------------------------------------------------------------------------------------------------

@@ -18,6 +18,11 @@ FIRST_SEED = 1
 LIKELY_SEEDS = {
     "elapsed_permit_counts": 4,
     "stuck_behind_mark": 9,
+    "order_of_a_tree": 37,
+    "done_mark_refused": 118,
+    "lead_does_not_wait": 237,
+    "elapsed_mark_counts": 102,
+    "confirmation_not_awaited": 48,
     "refusal_outlives_retry": 2,
     "result_lost": 8,
     "result_blocks_mark": 8,

@@ -3,6 +3,7 @@
 import asyncio
 import operator
 import pickle
+from dataclasses import replace
 from functools import reduce
 from unittest.mock import Mock
 
@@ -14,6 +15,7 @@ from lessor import AcquireTimeout, BadRequest, ClientClosed, LockMisused
 from lessor.client.sansio.cluster import History
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared.refusals import FLOOD_REFUSALS
+from lessor.client.sync import permit_requests
 
 from ...support.waiting import until
 from .test_conformance import api, call, outcome, scenario  # noqa: F401 - `api` is a fixture
@@ -95,6 +97,18 @@ async def test_a_combination_that_could_not_work_is_reported(api):
 async def test_a_combination_can_be_pickled(api):
     limit = pickle.loads(pickle.dumps(hourly(api.module, "a", 1) & hourly(api.module, "b", 2)))
     assert [permit.remaining for permit in await take(api, limit)] == [0, 1]
+
+
+def test_a_call_does_not_start_if_one_permit_had_ended_when_it_learned_of_them(client, monkeypatch):
+    def lose_first_permit(*arguments):
+        monkeypatch.setattr(permit_requests, "_check_result", check_result)
+        status = check_result(*arguments)
+        return replace(status, permits=status.permits[1:])
+
+    check_result = permit_requests._check_result
+    monkeypatch.setattr(permit_requests, "_check_result", lose_first_permit)
+    with hourly(client, "a", 1, timeout=60) & hourly(client, "b", 3, cost=2, timeout=60) as permits:
+        assert [permit.remaining for permit in permits] == [0, 1]
 
 
 def test_stale_permits_are_given_back_before_the_call_queues_again(client, monkeypatch):
