@@ -1,11 +1,10 @@
 """Requests that read and change the access rules of client keys. This module does no I/O."""
 
-import warnings
-
 from ..core import limits
 from ..core.errors import BadRequest
 from ..core.value import frozen
 from ..core.wire.access import ALL_NAMESPACES, UNCHANGED, Allow, Grant, KeyInfo, KeyPage, ListKeys, Quota, Revoke, Right
+from .caller_warnings import warn_caller
 from .errors import expect
 from .normalization import normalize
 from .operations import PreparedRequest, Steps, parse_changed
@@ -59,7 +58,7 @@ def allow_key(
         raise BadRequest("specify a key, a right or a quota")
     if right == "operate" and namespace is not None:
         problem = f"the operate right is cluster-wide, not limited to {namespace!r}"
-        warnings.warn(f"{problem}; omit the namespace, or grant the manage right", RuntimeWarning, stacklevel=3)
+        warn_caller(f"{problem}; omit the namespace, or grant the manage right")
     *count_limits, bytes_max = [UNCHANGED if number is None else number for number in quota]
     return PreparedRequest(
         Allow(name, _parse_key(key), _make_grants(right, namespace, under), Quota(*count_limits), bytes_max),

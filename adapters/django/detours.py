@@ -1,8 +1,6 @@
 """Deals with the queries of a locked block that a cache or a router keeps from the fenced transaction."""
 
-import inspect
 import re
-import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from importlib import import_module
@@ -12,6 +10,7 @@ from django.apps import apps
 from django.conf import settings
 from django.db import connections, router
 
+from ...client.caller_warnings import warn_caller
 from .internals import in_transaction
 
 _WRITE: Final = re.compile(
@@ -78,7 +77,4 @@ def _find_replicated_model(sql: str, connection: Any, primary: str) -> str | Non
 
 def _warn(using: str, problem: str, advice: str) -> None:
     message = f"locked_transaction protects the database {using!r}, but its block {problem}; {advice}"
-    frame, level = inspect.currentframe(), 1
-    while frame and frame.f_globals.get("__name__", "").startswith((__name__, "django.", "cachalot.")):
-        frame, level = frame.f_back, level + 1  # to point at the application's query
-    warnings.warn(message, RuntimeWarning, stacklevel=level)
+    warn_caller(message, skip=("django", "cachalot"))

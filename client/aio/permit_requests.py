@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import warnings
 from dataclasses import replace
 from typing import Final
 
@@ -12,6 +11,7 @@ from ...core.wire.commands import FOREVER, Claim, ClaimPermits
 from ...core.wire.resources import Resource
 from ...core.wire.results import ClaimStatus, Throttled
 from ...core.wire.validation import check_namespace, check_operation
+from ..caller_warnings import warn_caller
 from ..clock import now_ms
 from ..errors import AcquireTimeout, Unavailable, expect
 from ..sansio.records import DEFAULT_TERMS, AcquireResult
@@ -77,12 +77,10 @@ def _warn_if_name_is_shared(connection: AsyncConnection, limit: Limit) -> None:
     if (other_ms := windows.setdefault((namespace, *path), per_ms)) != per_ms:
         connection.recent_windows = None  # warn only once, because there may be a name for every user
         per = f"{per_ms / 1000:.12g}s"
-        warnings.warn(
+        warn_caller(
             f"{format_name(path)} has a limit per {other_ms / 1000:.12g}s and one per {per}, which use up each other's "
             f"permits; give each limit its own name, such as {format_name((*path, per))}, and leave the old name "
-            "unused, because its permits still count",
-            RuntimeWarning,
-            stacklevel=5,
+            "unused, because its permits still count"
         )
 
 

@@ -8,12 +8,12 @@ import functools
 import inspect
 import re
 import sys
-import warnings
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncContextDecorator, ContextDecorator
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from ...core.text import format_name
+from ..caller_warnings import warn_caller
 from ..errors import BadRequest
 
 if TYPE_CHECKING:
@@ -56,30 +56,28 @@ def prepare_decorator(
 ) -> "NameFunction[T] | None":
     """Check a function that is being decorated. Return what computes each call's name, or None if the name is fixed.
 
-    `name` is the user's name function, or the paths of a fixed name. Call this directly from the decorator, so that
-    warnings point at the user's line. The result is pickled with the wrapper, so earlier releases must know its class.
+    `name` is the user's name function, or the paths of a fixed name. The result is pickled with the wrapper, so
+    earlier releases must know its class.
     """
-    check_decorated(function, allow_async=allow_async, holds_lease=holds_lease, stacklevel=4)
+    check_decorated(function, allow_async=allow_async, holds_lease=holds_lease)
     if callable(name):
         from .name_function import NameFunction  # noqa: PLC0415 - it loads a parser, which few locks need
 
         return NameFunction(name, function)
-    warn_about_placeholders(function, name, stacklevel=4)
+    warn_about_placeholders(function, name)
     if skips_repeats:
-        warn_about_fixed_name(function, name[0], stacklevel=4)
+        warn_about_fixed_name(function, name[0])
     return None
 
 
-def check_decorated(
-    function: Callable[..., object], *, allow_async: bool, holds_lease: bool = True, stacklevel: int = 3
-) -> None:
+def check_decorated(function: Callable[..., object], *, allow_async: bool, holds_lease: bool = True) -> None:
     """Raise BadRequest at decoration time if this client cannot run the function while holding a lease.
 
     The body of a generator function, or of a coroutine function on the blocking client, would run only after the lease
     is released. A plain function gives the asyncio client nothing to await. Without `holds_lease`, only the start of
     the work matters, so a generator is fine.
     """
-    _check_decorator_order(function, stacklevel + 1)
+    _check_decorator_order(function)
     if inspect.isclass(function):
         raise BadRequest(
             f"only a function can be decorated, got {function!r:.80}; decorate the method that does the work"
@@ -113,7 +111,7 @@ def check_decorated(
         raise BadRequest(f"another decorator hides that {name} is a generator; put lessor's decorator below it")
 
 
-def _check_decorator_order(function: object, stacklevel: int) -> None:
+def _check_decorator_order(function: object) -> None:
     """Report a decorator that must be the outer one. If some calls work despite the wrong order, only warn."""
     from .registries import find_registry  # noqa: PLC0415 - a `with` block does not need this module
 
@@ -131,12 +129,10 @@ def _check_decorator_order(function: object, stacklevel: int) -> None:
         advice = f"the `@{registry}` decorator on {_get_name(function)}; above it, lessor is bypassed"
     else:
         return
-    warnings.warn(f"put lessor's decorator below {advice}", RuntimeWarning, stacklevel=stacklevel)
+    warn_caller(f"put lessor's decorator below {advice}")
 
 
-def warn_about_placeholders(
-    function: Callable[..., object], paths: Iterable[tuple[str, ...]], *, stacklevel: int = 3
-) -> None:
+def warn_about_placeholders(function: Callable[..., object], paths: Iterable[tuple[str, ...]]) -> None:
     """Warn if a decorator's name has a parameter of the function in braces, which nothing fills in.
 
     Other braces are left alone: names that come from Redis have them as hash tags.
@@ -146,25 +142,21 @@ def warn_about_placeholders(
             continue
         if parameters := [each.name for each in _list_parameters(function) if each.name in fields]:
             parts = ", ".join([f"f{part!r}" if re.search(_PLACEHOLDER, part) else repr(part) for part in path])
-            warnings.warn(
+            warn_caller(
                 f"the braces in {format_name(path)} are not filled in, so all calls of {_get_name(function)} share one "
                 "lock; give lessor.lock, once, rate_limit, singleton or locked_transaction a function as the name: "
-                f"lambda {', '.join(parameters)}: {parts if len(path) == 1 else f'({parts})'}",
-                RuntimeWarning,
-                stacklevel=stacklevel,
+                f"lambda {', '.join(parameters)}: {parts if len(path) == 1 else f'({parts})'}"
             )
 
 
-def warn_about_fixed_name(function: Callable[..., object], path: tuple[str, ...], *, stacklevel: int = 3) -> None:
+def warn_about_fixed_name(function: Callable[..., object], path: tuple[str, ...]) -> None:
     """Warn if a decorator that skips repeated calls has a fixed name, although the function has named parameters."""
     named = [each for each in _list_parameters(function) if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)]
     if parameters := ", ".join([each.name for each in named if each.name not in ("self", "cls")]):
-        warnings.warn(
+        warn_caller(
             f"the name {format_name(path)} ignores the arguments of {_get_name(function)}, so one call causes those "
             f"with other arguments to be skipped; use a name such as `lambda {parameters}: "
-            f"({', '.join(map(repr, path))}, {parameters})`, or `lambda: {format_name(path)}` if that is intended",
-            RuntimeWarning,
-            stacklevel=stacklevel,
+            f"({', '.join(map(repr, path))}, {parameters})`, or `lambda: {format_name(path)}` if that is intended"
         )
 
 

@@ -1,13 +1,13 @@
 """Computes a lock's name, or another value, from the arguments of the function that the lock decorates."""
 
 import inspect
-import warnings
 from collections.abc import Callable
 from functools import partial
 from inspect import BoundArguments, Parameter, Signature
 from types import MethodType
 from typing import Any, Final, Generic, TypeVar
 
+from ..caller_warnings import warn_caller
 from ..errors import BadRequest
 from .forwarding import Forwarding, get_forwarding
 
@@ -117,11 +117,9 @@ class NameFunction(Generic[N]):
         if self._fallback is None or _bind(self._signature, args, kwargs) is None:
             raise BadRequest(f"{problem} may supply or shift arguments; {advice}")
         result = self._fallback(args, kwargs)
-        warnings.warn(
+        warn_caller(
             f"{problem} has no source code to check; if it supplies or shifts arguments, the wrong {self._role} is "
-            f"{'locked' if self._role == 'name' else 'used'}; {advice}",
-            RuntimeWarning,
-            stacklevel=4,
+            f"{'locked' if self._role == 'name' else 'used'}; {advice}"
         )
         return result
 

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import functools
-import warnings
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -16,6 +15,7 @@ from ...core.wire import versions
 from ...core.wire.commands import FOREVER, ReadResult
 from ...core.wire.results import Result, StoredResult
 from ...core.wire.validation import check_flag
+from ..caller_warnings import warn_caller
 from ..clock import now_ms
 from ..durations import Duration, mark_to_milliseconds
 from ..errors import BadRequest, FingerprintDiffers
@@ -269,9 +269,7 @@ class _ReadingOnce(_Once):
 def _warn_about_result(function: Callable[..., object], problem: str) -> None:
     """Leave the event's name to the log, because Python remembers each distinct warning forever."""
     with suppress(RuntimeWarning):  # the work is done, so the caller gets its value even if warnings are errors
-        warnings.warn(
+        warn_caller(
             f"the result of {getattr(function, '__qualname__', 'a function')} is not stored, so its duplicates will "
-            f"raise ResultNotStored: {problem}",
-            RuntimeWarning,
-            stacklevel=4,
+            f"raise ResultNotStored: {problem}"
         )

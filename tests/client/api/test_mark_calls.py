@@ -192,6 +192,22 @@ async def test_two_limits_on_one_name_warn_once(api, recwarn):
     assert message.startswith("'a' has a limit per 60s and one per 3600s")
 
 
+@pytest.mark.parametrize("use", ["block", "function", "generator"])
+@pytest.mark.parametrize("is_combined", [False, True])
+def test_the_warning_about_two_limits_points_at_the_call(client, use, is_combined):
+    def stream():
+        yield
+
+    with client.rate_limit("a", 9, per="1m"):
+        limit = client.rate_limit("a", 9, per="1h")
+    if is_combined:
+        limit &= client.rate_limit("b", 9, per="1h")
+    uses = {"block": limit.__enter__, "function": limit(lambda: None), "generator": limit(stream)().__next__}
+    with pytest.warns(RuntimeWarning, match="its own name") as caught:
+        uses[use]()
+    assert [warning.filename for warning in caught] == [__file__]
+
+
 def test_a_client_remembers_few_limits(client, monkeypatch):
     monkeypatch.setattr("lessor.client.sync.permit_requests.RECENT_WINDOWS_MAX", 2)
     for user in range(5):
