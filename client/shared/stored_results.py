@@ -1,11 +1,13 @@
 """Encodes the result of a `once` call for its duplicates, and fetches it for them.
 
-A stored result is a letter for its format, followed by the content (docs/internals/formats.md).
+A stored result is its origin, a letter for its format, and the content (docs/internals/formats.md). The origin names
+the function that returned it. That only ever causes a warning, since renaming a function must not repeat its work.
 """
 
 import json
 import math
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from ...core import limits
@@ -16,13 +18,38 @@ from ..errors import ResultNotStored
 from ..sansio.calls import ResultCallback, ResultOrError
 from ..sansio.protocol import Protocol
 
-_BYTES, _JSON = b"b", b"j"
+_BYTES, _JSON, _ORIGIN = b"b", b"j", b"f"
 
 _TOO_LARGE: Final = f"it is larger than {limits.RESULT_BYTES_MAX:,} bytes; return an ID instead"
 _ADVICE: Final = "return bytes, or plain dicts, lists, strings, numbers, booleans and None"
 
 
-def encode_result(value: object) -> bytes:
+def get_origin(function: object) -> str:
+    """Return `module:name` for a callable. A script has no module here, because other processes may import it."""
+    while isinstance(function, partial) and not hasattr(function, "__qualname__"):
+        function = function.func
+    module = getattr(function, "__module__", None)
+    name = getattr(function, "__qualname__", type(function).__qualname__)
+    origin = f"{'' if module in (None, '__main__', '__mp_main__') else module}:{name}".replace("\n", " ")
+    return origin.encode(errors="replace")[-limits.RESULT_ORIGIN_BYTES_MAX :].decode(errors="ignore")
+
+
+def find_other_origin(data: bytes, origin: str) -> str | None:
+    """Return the origin of a stored result, unless it is unknown or may be the same function as `origin`."""
+    other, _ = _split_origin(data)
+    (module, _, name), (other_module, _, other_name) = origin.rpartition(":"), other.rpartition(":")
+    is_same = name == other_name and (module == other_module or "" in (module, other_module))
+    return other if other and not is_same else None
+
+
+def _split_origin(data: bytes) -> tuple[str, bytes]:
+    if not data.startswith(_ORIGIN):
+        return "", data
+    origin, _, rest = data[1:].partition(b"\n")
+    return origin[: limits.RESULT_ORIGIN_BYTES_MAX].decode(errors="replace"), rest
+
+
+def encode_result(value: object, origin: str = "") -> bytes:
     """Return the stored form of a result, or raise ValueError with a reason that does not quote it."""
     if type(value) is bytes:
         kind, content = _BYTES, value
@@ -32,7 +59,7 @@ def encode_result(value: object) -> bytes:
         kind, content = _JSON, text.encode(errors="surrogatepass")
     if len(content) > limits.RESULT_BYTES_MAX:
         raise ValueError(_TOO_LARGE)
-    return kind + content
+    return (_ORIGIN + origin.encode() + b"\n" if origin else b"") + kind + content
 
 
 def _check_survives_json(value: object) -> None:
@@ -60,7 +87,8 @@ def _check_survives_json(value: object) -> None:
 
 def decode_result(data: bytes, path: tuple[str, ...]) -> Any:
     """Return the result that a mark has, or raise ResultNotStored."""
-    kind, content = data[:1], data[1:]
+    _, result = _split_origin(data)
+    kind, content = result[:1], result[1:]
     if kind == _BYTES:
         return content
     if kind == _JSON:

@@ -28,7 +28,7 @@ from ..shared.functions import prepare_decorator
 from ..shared.name_function import NameFunction
 from ..shared.once import OnceOptions, ensure_done, log
 from ..shared.recipes import SKIPPED, Skipped
-from ..shared.stored_results import decode_result, encode_result, fetch_result
+from ..shared.stored_results import decode_result, encode_result, fetch_result, find_other_origin, get_origin
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
 from .lock import Lock
@@ -122,6 +122,9 @@ def once(
         Unavailable, ServiceBusy, ClusterTooOld: the function has not run.
         LockMisused: a Django transaction is open. The function has not run.
         BadRequest: an argument is invalid, or the function returned an exception or unfinished work, such as a future.
+
+    Warns:
+        RuntimeWarning: with `replay`, the result cannot be stored, or it comes from a different function.
 
     >>> @lessor.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=20)
     ... def handle(event_id):
@@ -243,7 +246,9 @@ class _ReadingOnce(_Once):
 
         client, path, deadline_ms = self._client.get(), options.resources[0].path, now_ms() + options.wait_ms
         connection = client._connection  # noqa: SLF001 - package-private
-        completion = Completion(self._keep_ms, fingerprint, encode_result if self._replay else None)
+        origin = get_origin(function)
+        encode = functools.partial(encode_result, origin=origin) if self._replay else None
+        completion = Completion(self._keep_ms, fingerprint, encode)
         while True:
             with suppress(AlreadyMarked):
                 value = self._run(OnceOptions(options, self._keep_ms), work, completion)
@@ -251,19 +256,30 @@ class _ReadingOnce(_Once):
                     _warn_about_result(function, completion.result_problem)
                 return value
             if isinstance(stored := read(), StoredResult):
-                answer: R | Skipped = self._answer_duplicate(stored, path)
+                answer: R | Skipped = self._answer_duplicate(stored, path, origin)
                 return answer
             if options.wait_ms != FOREVER:  # the mark has just ended, so this call is no longer a duplicate
                 options = replace(options, wait_ms=max(0, deadline_ms - now_ms()))
 
-    def _answer_duplicate(self, stored: StoredResult, path: tuple[str, ...]) -> Any:
+    def _answer_duplicate(self, stored: StoredResult, path: tuple[str, ...], origin: str) -> Any:
         if not stored.matches:
             raise FingerprintDiffers(
                 f"{format_name(path)} was already used by a call with another fingerprint, so this call has not run; "
                 "give different work a different name"
             )
         log.info("skipped %s: it is marked as done", format_name(path))
+        if other := find_other_origin(stored.data, origin):
+            _warn_about_origin(origin, other, path)
         return decode_result(stored.data, path) if self._replay else SKIPPED
+
+
+def _warn_about_origin(origin: str, other: str, path: tuple[str, ...]) -> None:
+    problem = f"{origin.lstrip(':')!r} has not run, and returns the result of {other.lstrip(':')!r}"
+    log.warning("%s, which has already used %s", problem, format_name(path))
+    warn_caller(
+        f"{problem}, because both give the same name to once; unless the function was renamed, give each kind of work "
+        "its own name, such as ('charge', key) and ('refund', key)"
+    )
 
 
 def _warn_about_result(function: Callable[..., object], problem: str) -> None:

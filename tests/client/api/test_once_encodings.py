@@ -3,16 +3,17 @@
 from collections import OrderedDict
 from datetime import date
 from decimal import Decimal, localcontext
-from functools import reduce
+from functools import partial, reduce
 from http import HTTPMethod, HTTPStatus
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
 
 from lessor import BadRequest, ResultNotStored
 from lessor.client.shared.fingerprints import hash_fingerprint
-from lessor.client.shared.stored_results import decode_result, encode_result
-from lessor.core.limits import RESULT_BYTES_MAX
+from lessor.client.shared.stored_results import decode_result, encode_result, find_other_origin, get_origin
+from lessor.core.limits import DATA_BYTES_MAX, RESULT_BYTES_MAX
 
 CYCLE = []
 CYCLE.append(CYCLE)
@@ -24,6 +25,31 @@ def test_a_result_comes_back_unchanged():
     assert (encode_result({"é": [1]}), encode_result(b"1")) == ('j{"é":[1]}'.encode(), b"b1")  # stored by releases
 
 
+def origin_of(module, name):
+    return get_origin(SimpleNamespace(__module__=module, __qualname__=name))
+
+
+def test_a_result_names_its_function_in_the_same_way_in_every_process():
+    stored = encode_result(b"\n", origin_of("shop", "charge"))
+    assert (stored, decode_result(stored, ())) == (b"fshop:charge\nb\n", b"\n")  # stored by releases
+    for module in ("shop", "__main__", "__mp_main__"):
+        assert find_other_origin(stored, origin_of(module, "charge")) is None
+        assert find_other_origin(encode_result(1, origin_of(module, "charge")), "shop:charge") is None
+        assert find_other_origin(stored, origin_of(module, "refund")) == "shop:charge"
+    assert find_other_origin(stored, origin_of("mail", "charge")) == "shop:charge"
+    assert find_other_origin(encode_result(1), "shop:charge") is None
+    assert get_origin(partial(origin_of, object())) == f"{__name__}:origin_of"
+    assert get_origin(UUID(int=1)) == "uuid:UUID"  # an object is known by its class
+
+
+@pytest.mark.parametrize("name", ["a\nj1", "\ud83d", "€" * 70_000], ids=["newline", "surrogate", "long"])
+def test_no_name_of_a_function_costs_it_its_result(name):
+    largest, origin = bytes(RESULT_BYTES_MAX), origin_of("shop", name)
+    stored = encode_result(largest, origin)
+    assert len(stored) <= DATA_BYTES_MAX
+    assert (decode_result(stored, ()), find_other_origin(stored, origin)) == (largest, None)
+
+
 def test_a_result_that_would_change_or_not_fit_is_refused():
     changed = [(1,), {1: 2}, [b""], float("nan"), [float("inf")], Decimal(1), {1}, bytearray()]
     subclasses = [OrderedDict(), HTTPStatus.OK, {HTTPMethod.GET: 1}]
@@ -33,7 +59,7 @@ def test_a_result_that_would_change_or_not_fit_is_refused():
             encode_result(value)
 
 
-@pytest.mark.parametrize("data", [b"", b"?1", b"j{", b"j\xff"])
+@pytest.mark.parametrize("data", [b"", b"?1", b"j{", b"j\xff", b"fshop:charge"])
 def test_an_unreadable_result_still_says_that_the_work_is_done(data):
     with pytest.raises(ResultNotStored, match="is done"):
         decode_result(data, ("x",))

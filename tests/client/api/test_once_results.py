@@ -15,7 +15,7 @@ from lessor.client.sansio.protocol import Protocol
 from lessor.core import limits
 from lessor.core.wire.commands import ClearMarks, CompleteLate, ReadResult
 
-from .test_conformance import api, outcome, scenario  # noqa: F401 - `api` is a fixture
+from .test_conformance import api, call, outcome, scenario  # noqa: F401 - `api` is a fixture
 from .test_pools import old, start_old  # noqa: F401 - `old` is a fixture
 
 # ruff: noqa: F811 - tests take the imported fixture as an argument
@@ -35,6 +35,23 @@ async def test_a_duplicate_returns_the_first_result(api):
     for index, value in enumerate([None, b"", {"payment": [7, 0.5]}, bytes(limits.RESULT_BYTES_MAX)]):
         assert await charge(api, Mock(return_value=value), name=str(index)) is value
         assert await charge(api, name=str(index)) == value
+
+
+@scenario
+async def test_a_function_that_gets_the_result_of_another_warns_and_does_not_run(api, caplog):
+    def make(name, body):
+        async def coroutine():
+            return body()
+
+        function = coroutine if api.name == "asyncio" else body
+        function.__module__, function.__qualname__ = "shop", name
+        return api.client.once(("order", 7), keep="1h", replay=True)(function)
+
+    with warnings.catch_warnings(action="error", category=RuntimeWarning):
+        assert [await call(make("charge", lambda: "charged")) for _ in range(2)] == ["charged"] * 2
+    with pytest.warns(RuntimeWarning, match="'shop:refund' has not run, and returns the result of 'shop:charge'"):
+        assert await call(make("refund", lambda: pytest.fail("it has run"))) == "charged"
+    assert caplog.text.count("which has already used ('order', '7')") == 1
 
 
 @pytest.mark.parametrize("replay", [False, True])
@@ -78,6 +95,7 @@ async def test_bad_options_are_refused_before_the_work(api):
 @pytest.mark.parametrize(
     ("amount", "fails", "expected"), [(5, False, "first"), (6, False, FingerprintDiffers), (6, True, "second")]
 )
+@pytest.mark.filterwarnings("ignore:.*returns the result of")  # the duplicate is a function of the blocking API
 @scenario
 async def test_a_waiting_duplicate_is_compared_only_with_a_success(api, amount, fails, expected):
     async def work(_):
@@ -166,7 +184,7 @@ def test_a_pickled_decorator_replays_in_a_local_directory(tmp_path):
         assert once(lambda amount: [amount])("5") == ["5"]
         copy = pickle.loads(pickle.dumps(once))
         copy._client = once._client  # a default client would outlive the test
-        assert copy(get_amount)(amount="5") == ["5"]
+        assert copy(lambda amount: amount)(amount="5") == ["5"]
 
 
 OLD_NODE = """
