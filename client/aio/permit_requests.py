@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import logging
 from dataclasses import replace
 from typing import Final
 
@@ -10,6 +11,7 @@ from ...core.text import format_name
 from ...core.wire.commands import FOREVER, Claim, ClaimPermits
 from ...core.wire.resources import Resource
 from ...core.wire.results import ClaimStatus, Throttled
+from ...core.wire.traits import NEEDS_VERSION_10
 from ...core.wire.validation import check_namespace, check_operation
 from ..caller_warnings import warn_caller
 from ..clock import now_ms
@@ -22,6 +24,8 @@ from .connection import AsyncConnection
 from .lease_client import LeaseClient
 from .permit import Permit
 
+log = logging.getLogger("lessor.client.lock")
+
 RECENT_WINDOWS_MAX: Final = 1024
 """How many names' `per` a client remembers. A request checks its limits in quick succession, so few are enough."""
 
@@ -32,9 +36,9 @@ _LONG_WAIT: Final = (
 
 
 async def take_permits(
-    client: LeaseClient, resources: tuple[Resource, ...], windows_ms: tuple[int, ...], wait_ms: int
+    client: LeaseClient, resources: tuple[Resource, ...], windows_ms: tuple[int, ...], wait_ms: int, *, for_block: bool
 ) -> tuple[Permit, ...]:
-    """Take a permit for each resource, or raise without having taken any."""
+    """Take a permit for each resource, or raise without having taken any. Only a block can use its `Permit`."""
     connection, namespace, tools = client._connection, client.namespace, telemetry.instruments  # noqa: SLF001 - package-private
     claim: Claim | ClaimPermits
     if len(resources) > 1:
@@ -48,6 +52,8 @@ async def take_permits(
     marks = UnusedMarks(connection.run_soon)
     try:
         status = await (_wait if wait_ms else _try_unless_flooded)(connection, claim, marks)
+        if for_block and not status.permits:
+            _log_plain_permit(connection, resources[0])
         pairs = zip(resources, status.permits or (None,), strict=True)
         permits = tuple([Permit(client, namespace, resource, info) for resource, info in pairs])
         if span is not None:
@@ -60,6 +66,17 @@ async def take_permits(
         raise
     else:  # no calls follow, so a signal handler cannot raise and waste the permits
         return permits
+
+
+def _log_plain_permit(connection: AsyncConnection, resource: Resource) -> None:
+    """Report old nodes before the block runs. Raising would break the blocks that never use their `Permit`."""
+    if not connection.has_logged_plain_permit:
+        connection.has_logged_plain_permit = True
+        log.warning(
+            "the rate limit on %s is enforced, but Permit.adjust, remaining and reset_after raise ClusterTooOld: %s",
+            format_name(resource.path),
+            NEEDS_VERSION_10,
+        )
 
 
 def _list_limits(claim: Claim | ClaimPermits) -> list[Limit]:

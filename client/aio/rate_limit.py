@@ -192,14 +192,14 @@ class _Limiter(AsyncOnly):
             resources.append(Resource(path, fixed.mode, 1 if is_zero else _check_cost(cost, fixed.limit), fixed.limit))
         return tuple(resources)
 
-    async def _take(self, resources: tuple[Resource, ...]) -> tuple[Permit, ...]:
+    async def _take(self, resources: tuple[Resource, ...], *, for_block: bool = False) -> tuple[Permit, ...]:
         parts = self._list_parts()
         client = parts[0]._client.get()
         if [part for part in parts[1:] if part._client.get() is not client]:
             raise BadRequest("combined limits are taken in one request, so give all of them the same `client`")
         timeouts_ms = [part._options.wait_ms for part in parts if part._options.wait_ms != FOREVER]
         windows_ms = tuple([part._per_ms for part in parts])
-        return await take_permits(client, resources, windows_ms, min(timeouts_ms, default=FOREVER))
+        return await take_permits(client, resources, windows_ms, min(timeouts_ms, default=FOREVER), for_block=for_block)
 
 
 class RateLimit(_Limiter):
@@ -223,7 +223,7 @@ class RateLimit(_Limiter):
         self._per_ms = per_ms
 
     async def __aenter__(self) -> Permit:
-        (permit,) = await self._take(self._list_fixed_resources())
+        (permit,) = await self._take(self._list_fixed_resources(), for_block=True)
         return permit
 
     def _list_parts(self) -> tuple[RateLimit, ...]:
@@ -245,7 +245,7 @@ class _Combination(_Limiter):
         self._parts = parts
 
     async def __aenter__(self) -> tuple[Permit, ...]:
-        return await self._take(self._list_fixed_resources())
+        return await self._take(self._list_fixed_resources(), for_block=True)
 
     def _list_parts(self) -> tuple[RateLimit, ...]:
         return self._parts

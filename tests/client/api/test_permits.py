@@ -160,14 +160,17 @@ def test_a_refusal_by_the_client_lets_other_tasks_run(node, client):
 
 
 @pytest.mark.slow
-def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_any_work(old):
+def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_any_work(old, caplog):
     with start_old(old, "-c", OLD_NODE) as process:
         with lessor.connect(process.stdout.readline().split()[0], request_timeout=60) as client:
             for timeout in (0, None):
                 both = hourly(client, "a", 1, timeout=timeout) & hourly(client, "b", 1, timeout=timeout)
                 with pytest.raises(lessor.ClusterTooOld, match=r"0\.9\.0"), both:
                     pytest.fail("the block has run")
-            with hourly(client, "a", 1) as permit:
+            hourly(client, "decorator", 1)(lambda: None)()
+            assert "ClusterTooOld" not in caplog.text
+            with hourly(client, "a", 1) as permit, hourly(client, "b", 1):
+                assert caplog.text.count("raise ClusterTooOld: this needs lessor 0.9.0") == 1
                 for use in (lambda: permit.remaining, lambda: permit.reset_after, lambda: permit.adjust(0)):
                     with pytest.raises(lessor.ClusterTooOld):
                         use()
