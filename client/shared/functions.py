@@ -214,13 +214,16 @@ def _accepts_arguments(function: Callable[..., object], arg_count: int) -> bool:
 
 
 def is_coroutine_function(function: object) -> bool:
-    """Return whether this is an `async def`. A marker is no proof, since `wraps` copies it to blocking wrappers."""
-    return _matches(function, _has_coroutine_code)
+    """Return whether this is an `async def`, or is marked as one."""
+    return _matches(function, _is_declared_async)
 
 
-def _has_coroutine_code(function: object) -> bool:
+def _is_declared_async(function: object) -> bool:
+    if not inspect.iscoroutinefunction(function):
+        return False
     flags = getattr(getattr(function, "__code__", None), "co_flags", 0)
-    return inspect.iscoroutinefunction(function) and bool(flags & inspect.CO_COROUTINE)
+    # `wraps` copies a marker even to a wrapper that blocks, so such a wrapper is checked when it is called.
+    return bool(flags & inspect.CO_COROUTINE) or not inspect.iscoroutinefunction(getattr(function, "__wrapped__", None))
 
 
 def _may_return_coroutine(function: object) -> bool:

@@ -181,3 +181,12 @@ def test_warnings_point_at_the_line_that_decorates(kind: str, name: Any, wrap: A
 def test_arguments_are_validated_before_the_name_is_known(kind: str) -> None:
     with pytest.raises(lessor.BadRequest, match="data"):
         DECORATORS[kind](lambda: "x", data="text")
+
+
+@pytest.mark.skipif(not hasattr(inspect, "markcoroutinefunction"), reason="needs Python 3.12")
+@pytest.mark.parametrize("kind", DECORATORS)
+def test_the_blocking_api_refuses_a_coroutine_marker_unless_it_was_copied(kind: str) -> None:
+    marked = inspect.markcoroutinefunction(lambda: asyncio.ensure_future(asyncio.sleep(0)))
+    with pytest.raises(lessor.BadRequest, match=r"use lessor\.aio"):
+        DECORATORS[kind]("x")(marked)
+    assert DECORATORS[kind]("x")(functools.wraps(marked)(lambda: None)).__wrapped__.__wrapped__ is marked
