@@ -209,7 +209,9 @@ class AsyncConnection(BaseConnection):
         if self._current_engine is None:
             self.protocol.now_ms = now_ms()
             self._current_engine = LoopEngine(self.protocol)
-            self._finalizer = finalize(self, partial(self._current_engine.retire, SHUTDOWN_TIMEOUT_MS))
+            self._finalizer = finalize(
+                self, partial(self._current_engine.retire, SHUTDOWN_TIMEOUT_MS, is_collected=True)
+            )
             self._loop_end_hook = call_at_loop_end(self._on_loop_end)
             register_worker_finalizer()
         elif self._current_engine.loop is not running_loop():

@@ -20,6 +20,7 @@ from ..runtime import green
 from ..runtime.engine_log import log_from_engine
 from ..runtime.process_exit import forget_engine, wait_at_exit
 from ..sansio.protocol import Protocol
+from ..shared.loss_log import warn_about_collected_client
 from ..shared.sockets import FAILURE_RETRY_S, Pump
 from .loop import ReaderSet, call_soon, is_current_loop, running_loop
 
@@ -36,6 +37,7 @@ class LoopEngine:
         self._stopped = green.Event()
         self._in_turn = False
         self._retire_timeout_ms = 0
+        self._is_collected = False  # the client was dropped, not closed
         self._pump = Pump(protocol, watch=self._watch, unwatch=self._unwatch)
         self._turn_scheduled = False
         self._readers = ReaderSet(self.loop, on_readable=self._on_readable)
@@ -99,7 +101,7 @@ class LoopEngine:
         finally:
             self._stopped.set()
 
-    def retire(self, timeout_ms: int) -> None:
+    def retire(self, timeout_ms: int, *, is_collected: bool = False) -> None:
         """End the session within `timeout_ms` and then stop the engine, using a dedicated shutdown thread.
 
         This never blocks or takes a lock, because the garbage collector may call it at any point. It is also called at
@@ -108,6 +110,7 @@ class LoopEngine:
         """
         if self.ended:
             return
+        self._is_collected = is_collected
         start = partial(self._start_shutdown_thread, timeout_ms)
         runs_elsewhere = self.loop.is_running() and not is_current_loop(self.loop)
         if not (runs_elsewhere and call_soon(self.loop, start)):  # `call_soon` fails if the loop has just been closed
@@ -139,6 +142,8 @@ class LoopEngine:
 
     def _shut_down(self, timeout_ms: int) -> None:
         try:
+            if self._is_collected:
+                warn_about_collected_client(self.protocol)
             self.end_session(timeout_ms)
             self._pump.run(lambda: self._session_ended, timeout_ms)
             self.protocol.fail_pending_calls()

@@ -245,7 +245,7 @@ class BlockingConnection(BaseConnection):
     def _make_engine(self) -> None:
         self._hub = None
         self._current_engine = Engine(self.protocol)
-        self._finalizer = finalize(self, partial(self._current_engine.retire, SHUTDOWN_TIMEOUT_MS))
+        self._finalizer = finalize(self, partial(self._current_engine.retire, SHUTDOWN_TIMEOUT_MS, is_collected=True))
 
     @property
     def _engine(self) -> Engine:
