@@ -255,9 +255,11 @@ def failure_to_error(failed: Failed, *, outcome_unknown: bool = False) -> Lessor
         text += "; writing a register requires an exclusive (write) lease on its name or on a path above it"
     elif failed.code == results.LIMIT_DIFFERS:
         text += (
-            "; if it was created explicitly, omit the limit; otherwise pass the same limit, or wait until nobody holds "
-            "or awaits it, when any limit is accepted"
+            "; if it was created explicitly, omit the limit, even an equal one; otherwise pass the same limit, or wait "
+            "until nobody holds or awaits it, when any limit is accepted"
         )
+    elif failed.details and failed.details[0].kind == "claimed":
+        text += "; create it once nobody holds or awaits it, and from then on acquire it without a limit"
     elif failed.code == results.NO_SUCH_SEMAPHORE:
         text += "; create it first, or acquire it with a limit, as in units(name, limit=4)"
     elif failed.code == results.NOT_ALLOWED and not (failed.details or failed.message):  # the name is hidden

@@ -28,7 +28,10 @@ _DJANGO_PROBE: Final = ("django.utils.decorators", "_update_method_wrapper.<loca
 """The plain function on which `method_decorator` tries a decorator, even for a coroutine method. It is never called,
 and the real method is checked at each call."""
 
-_COROUTINE_ADVICE: Final = "await it inside the function, or decorate its `async def` with the asyncio API"
+_VIEW_ADVICE: Final = "(in a Django view, `get` or `post` instead of `dispatch`)"
+_COROUTINE_ADVICE: Final = (
+    f"await it inside the function, or decorate its `async def` with the asyncio API {_VIEW_ADVICE}"
+)
 
 
 def check_callback(callback: Callable[..., object], *, allow_async: bool, arguments: int = 1) -> None:
@@ -97,12 +100,14 @@ def check_decorated(function: Callable[..., object], *, allow_async: bool, holds
         block = "async with lessor.aio.lock(...)" if is_async else "with lessor.lock(...)"
         raise BadRequest(
             f"{name} is not a plain function, so its body would run after the lease is released; decorate a function "
-            f"that consumes it, or for a lock in a generator, use `{block}`"
+            "that consumes it before returning, which a view with a streamed response does not, or for a lock in a "
+            f"generator, use `{block}`"
         )
     if allow_async and not is_async:
         raise BadRequest(
             f"{name} is not a coroutine function; for plain functions use the same call without `.aio`, "
-            "or a client from lessor.connect; if it returns a coroutine, decorate the `async def` that it calls"
+            "or a client from lessor.connect; if it returns a coroutine, decorate the `async def` that it calls "
+            f"{_VIEW_ADVICE}"
         )
     if is_async and not allow_async:
         job = ", or for a job, lessor.recipes.aio.singleton" if holds_lease else ""

@@ -139,4 +139,6 @@ def test_each_remedy_for_a_different_limit_works(client):
         with pytest.raises(lessor.LimitDiffers, match=r"limit 3.* the same limit, or wait until nobody"):
             client.try_acquire(lessor.units("x", limit=5))
         assert client.try_acquire(lessor.units("x", limit=3)).release()
+        with pytest.raises(lessor.SemaphoreInUse, match="create it once nobody holds"):
+            client.create_semaphore("x", 5)
     assert client.try_acquire(lessor.units("x", limit=5))
