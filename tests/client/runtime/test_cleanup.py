@@ -163,7 +163,8 @@ def test_an_asyncio_client_collected_during_a_turn_finishes_the_turn_first(
 
 
 DROPPED = """
-import asyncio, gc, os, sys, lessor
+import asyncio, gc, logging, os, sys, lessor
+logging.lastResort.addFilter(lambda record: "its client was garbage collected" not in record.getMessage())
 async def main():
     client = lessor.aio.connect(sys.argv[1], sys.argv[2])
     await client.acquire("x", ttl=60)
