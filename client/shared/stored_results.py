@@ -4,6 +4,7 @@ A stored result is its origin, a letter for its format, and the content (docs/in
 the function that returned it. That only ever causes a warning, since renaming a function must not repeat its work.
 """
 
+import inspect
 import json
 import math
 from dataclasses import replace
@@ -24,13 +25,15 @@ _TOO_LARGE: Final = f"it is larger than {limits.RESULT_BYTES_MAX:,} bytes; retur
 _ADVICE: Final = "return bytes, or plain dicts, lists, strings, numbers, booleans and None"
 
 
-def get_origin(function: object) -> str:
-    """Return `module:name` for a callable. A script has no module here, because other processes may import it."""
+def get_origin(function: Any) -> str:
+    """Return `module:name` for a callable. A script is known by its file, as it is in a process that imports it."""
     while isinstance(function, partial) and not hasattr(function, "__qualname__"):
         function = function.func
-    module = getattr(function, "__module__", None)
+    module = getattr(function, "__module__", None) or ""
+    if module in ("__main__", "__mp_main__"):
+        module = inspect.getmodulename(getattr(inspect.unwrap(function), "__globals__", {}).get("__file__") or "") or ""
     name = getattr(function, "__qualname__", type(function).__qualname__)
-    origin = f"{'' if module in (None, '__main__', '__mp_main__') else module}:{name}".replace("\n", " ")
+    origin = f"{module}:{name}".replace("\n", " ")
     return origin.encode(errors="replace")[-limits.RESULT_ORIGIN_BYTES_MAX :].decode(errors="ignore")
 
 
@@ -38,7 +41,8 @@ def find_other_origin(data: bytes, origin: str) -> str | None:
     """Return the origin of a stored result, unless it is unknown or may be the same function as `origin`."""
     other, _ = _split_origin(data)
     (module, _, name), (other_module, _, other_name) = origin.rpartition(":"), other.rpartition(":")
-    is_same = name == other_name and (module == other_module or "" in (module, other_module))
+    shorter, longer = sorted((module, other_module), key=len)  # a script does not know its package
+    is_same = name == other_name and (not shorter or f".{longer}".endswith(f".{shorter}"))
     return other if other and not is_same else None
 
 

@@ -25,8 +25,8 @@ def test_a_result_comes_back_unchanged():
     assert (encode_result({"é": [1]}), encode_result(b"1")) == ('j{"é":[1]}'.encode(), b"b1")  # stored by releases
 
 
-def origin_of(module, name):
-    return get_origin(SimpleNamespace(__module__=module, __qualname__=name))
+def origin_of(module, name, file=None):
+    return get_origin(SimpleNamespace(__module__=module, __qualname__=name, __globals__={"__file__": file}))
 
 
 def test_a_result_names_its_function_in_the_same_way_in_every_process():
@@ -40,6 +40,15 @@ def test_a_result_names_its_function_in_the_same_way_in_every_process():
     assert find_other_origin(encode_result(1), "shop:charge") is None
     assert get_origin(partial(origin_of, object())) == f"{__name__}:origin_of"
     assert get_origin(UUID(int=1)) == "uuid:UUID"  # an object is known by its class
+
+
+@pytest.mark.parametrize("module", ["__main__", "__mp_main__"])
+def test_a_script_is_known_by_its_file(module):
+    stored = encode_result(1, origin_of(module, "main", "release-1/charge.py"))
+    for same in (origin_of(module, "main", "release-2/charge.py"), "charge:main", "shop.charge:main"):
+        assert find_other_origin(stored, same) is None
+    for other in (origin_of(module, "main", "refund.py"), "recharge:main"):
+        assert find_other_origin(stored, other) == "charge:main"
 
 
 @pytest.mark.parametrize("name", ["a\nj1", "\ud83d", "€" * 70_000], ids=["newline", "surrogate", "long"])
