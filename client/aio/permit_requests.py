@@ -53,7 +53,7 @@ async def take_permits(
     try:
         status = await (_wait if wait_ms else _try_unless_flooded)(connection, claim, marks)
         if for_block and not status.permits:
-            _log_plain_permit(connection, resources[0])
+            _log_plain_permit()
         pairs = zip(resources, status.permits or (None,), strict=True)
         permits = tuple([Permit(client, namespace, resource, info) for resource, info in pairs])
         if span is not None:
@@ -68,15 +68,13 @@ async def take_permits(
         return permits
 
 
-def _log_plain_permit(connection: AsyncConnection, resource: Resource) -> None:
+@functools.cache  # not once for each client, because `async_to_sync` creates one for every call
+def _log_plain_permit() -> None:
     """Report old nodes before the block runs. Raising would break the blocks that never use their `Permit`."""
-    if not connection.has_logged_plain_permit:
-        connection.has_logged_plain_permit = True
-        log.warning(
-            "the rate limit on %s is enforced, but Permit.adjust, remaining and reset_after raise ClusterTooOld: %s",
-            format_name(resource.path),
-            NEEDS_VERSION_10,
-        )
+    log.warning(
+        "rate limits are enforced, but Permit.adjust, remaining and reset_after raise ClusterTooOld: %s",
+        NEEDS_VERSION_10,
+    )
 
 
 def _list_limits(claim: Claim | ClaimPermits) -> list[Limit]:

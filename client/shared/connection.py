@@ -65,7 +65,6 @@ class BaseConnection:
         self._protocol = make_protocol()
         self.request_timeout_ms = request_timeout_ms
         self.recent_windows: dict[tuple[str, ...], int] | None = {}  # see `permit_requests._warn_if_name_is_shared`
-        self.has_logged_plain_permit = False
         self._refusals: Refusals | None = None
         self._make_protocol = make_protocol
         self._closed = False

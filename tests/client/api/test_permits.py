@@ -161,6 +161,7 @@ def test_a_refusal_by_the_client_lets_other_tasks_run(node, client):
 
 @pytest.mark.slow
 def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_any_work(old, caplog):
+    permit_requests._log_plain_permit.cache_clear()
     with start_old(old, "-c", OLD_NODE) as process:
         with lessor.connect(process.stdout.readline().split()[0], request_timeout=60) as client:
             for timeout in (0, None):
