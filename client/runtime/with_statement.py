@@ -4,7 +4,7 @@ The thread or task cannot serve as the key, because a block may be entered in on
 dependency that yields. However, Python looks up `__exit__` afresh for every `with` statement, always before it calls
 `__enter__`, and so does `contextlib.ExitStack`. The object returned by that lookup therefore identifies the statement.
 
-This module inspects stack frames. See decision 16 for what it assumes about the interpreter.
+No other module of the client inspects stack frames. See decision 16 for what it assumes about the interpreter.
 """
 
 import sys
@@ -102,3 +102,12 @@ class ExitDescriptor:
     def __get__(self, instance: object, owner: Any) -> Callable[..., object]:
         bound_exit = partial(owner._exit_statement, statement=WithStatement.begin())  # noqa: SLF001 - package-private
         return bound_exit if instance is None else MethodType(bound_exit, instance)
+
+
+def count_frames_in(packages: tuple[str, ...]) -> int:
+    """Count the consecutive callers from these packages. Use this to locate a warning, never to decide anything."""
+    frame: FrameType | None = sys._getframe(1)  # noqa: SLF001 - documented despite its name
+    count = 0
+    while frame is not None and str(frame.f_globals.get("__name__")).partition(".")[0] in packages:
+        frame, count = frame.f_back, count + 1
+    return count
