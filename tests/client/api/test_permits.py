@@ -159,6 +159,12 @@ def test_a_refusal_by_the_client_lets_other_tasks_run(node, client):
     asyncio.run(main())
 
 
+def test_a_current_node_is_not_reported_as_old(client, caplog):
+    permit_requests._log_plain_permit.cache_clear()
+    with hourly(client, "a", 2) as permit:
+        assert (permit.remaining, "ClusterTooOld" in caplog.text) == (1, False)
+
+
 @pytest.mark.slow
 def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_any_work(old, caplog):
     permit_requests._log_plain_permit.cache_clear()
