@@ -162,9 +162,13 @@ def test_an_asyncio_client_collected_during_a_turn_finishes_the_turn_first(
     assert observer.describe("x") == []
 
 
-DROPPED = """
-import asyncio, gc, logging, os, sys, lessor
+ALLOW_DROPPED_CLIENT = """
+import logging
 logging.lastResort.addFilter(lambda record: "its client was garbage collected" not in record.getMessage())
+"""
+
+DROPPED = """
+import asyncio, gc, os, sys, lessor
 async def main():
     client = lessor.aio.connect(sys.argv[1], sys.argv[2])
     await client.acquire("x", ttl=60)
@@ -182,7 +186,7 @@ assert open_files[1] == open_files[-1], open_files
 
 @pytest.mark.slow
 def test_asyncio_clients_dropped_with_their_loops_leak_no_sockets(node: Embedded, observer: lessor.Client) -> None:
-    run(DROPPED, node.endpoints, observer.namespace)
+    run(ALLOW_DROPPED_CLIENT + DROPPED, node.endpoints, observer.namespace)
     assert observer.leases() == []
 
 
@@ -266,8 +270,8 @@ main.waits._log_destroy_pending = False
 LEFT = {
     "blocking": LEFT_OPEN,
     "asyncio": LEFT_OPEN_IN_A_LOOP,
-    "dropped": DROPPED_AT_EXIT,
-    "dropped in a loop": DROPPED_AT_EXIT_IN_A_LOOP,
+    "dropped": ALLOW_DROPPED_CLIENT + DROPPED_AT_EXIT,
+    "dropped in a loop": ALLOW_DROPPED_CLIENT + DROPPED_AT_EXIT_IN_A_LOOP,
     "a loop closed while a task waits": LOOP_CLOSED_WHILE_WAITING,
 }
 
