@@ -231,6 +231,7 @@ class _ReadingOnce(_Once):
         name = [self._options.resources[0].path] if self._compute_name is None else self._compute_name
         name_of = prepare_decorator(function, name, allow_async=True, skips_repeats=True)
         compute = None if self._fingerprint is None else NameFunction(self._fingerprint, function, role="fingerprint")
+        origin = get_origin(function)
 
         @functools.wraps(function)
         async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
@@ -238,7 +239,7 @@ class _ReadingOnce(_Once):
             if name_of is not None:
                 options = replace(options, resources=(to_exact_resource(name_of(args, kwargs)),))
             fingerprint = b"" if compute is None else hash_fingerprint(compute(args, kwargs))
-            return await self._run_or_read(options, fingerprint, function, args, kwargs)
+            return await self._run_or_read(options, fingerprint, origin, function, args, kwargs)
 
         return wrapper
 
@@ -246,6 +247,7 @@ class _ReadingOnce(_Once):
         self,
         options: AcquireOptions[Lease],
         fingerprint: bytes,
+        origin: str,
         function: Callable[..., Awaitable[R]],
         args: tuple[Any, ...],
         kwargs: dict[str, Any],
@@ -262,7 +264,6 @@ class _ReadingOnce(_Once):
 
         client, path, deadline_ms = self._client.get(), options.resources[0].path, now_ms() + options.wait_ms
         connection = client._connection  # noqa: SLF001 - package-private
-        origin = get_origin(function)
         encode = functools.partial(encode_result, origin=origin) if self._replay else None
         completion = Completion(self._keep_ms, fingerprint, encode)
         while True:
@@ -290,7 +291,7 @@ class _ReadingOnce(_Once):
 
 
 def _warn_about_origin(origin: str, other: str, path: tuple[str, ...]) -> None:
-    problem = f"{origin.lstrip(':')!r} has not run, and returns the result of {other.lstrip(':')!r}"
+    problem = f"{origin!r} has not run, and returns the result of {other!r}"
     log.warning("%s, which has already used %s", problem, format_name(path))
     warn_caller(
         f"{problem}, because both give the same name to once; unless the function was renamed, give each kind of work "

@@ -7,8 +7,10 @@ the function that returned it. That only ever causes a warning, since renaming a
 import inspect
 import json
 import math
+import sys
 from dataclasses import replace
 from functools import partial
+from pathlib import PurePath
 from typing import Any, Final
 
 from ...core import limits
@@ -21,29 +23,41 @@ from ..sansio.protocol import Protocol
 
 _BYTES, _JSON, _ORIGIN = b"b", b"j", b"f"
 
+_MAIN_MODULES: Final = ("__main__", "__mp_main__")
+
 _TOO_LARGE: Final = f"it is larger than {limits.RESULT_BYTES_MAX:,} bytes; return an ID instead"
 _ADVICE: Final = "return bytes, or plain dicts, lists, strings, numbers, booleans and None"
 
 
 def get_origin(function: Any) -> str:
-    """Return `module:name` for a callable. A script is known by its file, as it is in a process that imports it."""
+    """Return `module:name` for a callable, or `file.py:name` if it is defined in a script."""
     while isinstance(function, partial) and not hasattr(function, "__qualname__"):
         function = function.func
     module = getattr(function, "__module__", None) or ""
-    if module in ("__main__", "__mp_main__"):
-        module = inspect.getmodulename(getattr(inspect.unwrap(function), "__globals__", {}).get("__file__") or "") or ""
+    if module in _MAIN_MODULES:
+        variables = getattr(inspect.unwrap(function), "__globals__", None)  # a callable object has none
+        module = _identify_main(variables or getattr(sys.modules.get(module), "__dict__", {}))
     name = getattr(function, "__qualname__", type(function).__qualname__)
     origin = f"{module}:{name}".replace("\n", " ")
     return origin.encode(errors="replace")[-limits.RESULT_ORIGIN_BYTES_MAX :].decode(errors="ignore")
 
 
+def _identify_main(variables: dict[str, Any]) -> str:
+    """Name a main module by its globals. Leave out a script's directory, which often changes with each deploy."""
+    name: str = getattr(variables.get("__spec__"), "name", "__main__")  # the argument of `python -m`
+    return name if name not in _MAIN_MODULES else PurePath(variables.get("__file__") or "__main__").name
+
+
 def find_other_origin(data: bytes, origin: str) -> str | None:
     """Return the origin of a stored result, unless it is unknown or may be the same function as `origin`."""
     other, _ = _split_origin(data)
-    (module, _, name), (other_module, _, other_name) = origin.rpartition(":"), other.rpartition(":")
-    shorter, longer = sorted((module, other_module), key=len)  # a script does not know its package
-    is_same = name == other_name and (not shorter or f".{longer}".endswith(f".{shorter}"))
-    return other if other and not is_same else None
+    return None if other in ("", origin, _as_script(origin)) or _as_script(other) == origin else other
+
+
+def _as_script(origin: str) -> str:
+    """Return the origin that a function has when its file is run as a script, which does not know its package."""
+    module, _, name = origin.rpartition(":")
+    return f"{module.rpartition('.')[2]}.py:{name}"
 
 
 def _split_origin(data: bytes) -> tuple[str, bytes]:

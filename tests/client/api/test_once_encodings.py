@@ -1,5 +1,7 @@
 """What `once` accepts as a result and as a fingerprint."""
 
+import subprocess
+import sys
 from collections import OrderedDict
 from datetime import date
 from decimal import Decimal, localcontext
@@ -32,11 +34,10 @@ def origin_of(module, name, file=None):
 def test_a_result_names_its_function_in_the_same_way_in_every_process():
     stored = encode_result(b"\n", origin_of("shop", "charge"))
     assert (stored, decode_result(stored, ())) == (b"fshop:charge\nb\n", b"\n")  # stored by releases
-    for module in ("shop", "__main__", "__mp_main__"):
-        assert find_other_origin(stored, origin_of(module, "charge")) is None
-        assert find_other_origin(encode_result(1, origin_of(module, "charge")), "shop:charge") is None
-        assert find_other_origin(stored, origin_of(module, "refund")) == "shop:charge"
-    assert find_other_origin(stored, origin_of("mail", "charge")) == "shop:charge"
+    assert find_other_origin(stored, "shop:charge") is None
+    for other in ("shop:refund", "mail:charge", "eu.shop:charge", "shop.eu:charge", origin_of("__main__", "charge")):
+        assert find_other_origin(stored, other) == "shop:charge"
+        assert find_other_origin(encode_result(1, other), "shop:charge") == other
     assert find_other_origin(encode_result(1), "shop:charge") is None
     assert get_origin(partial(origin_of, object())) == f"{__name__}:origin_of"
     assert get_origin(UUID(int=1)) == "uuid:UUID"  # an object is known by its class
@@ -47,8 +48,35 @@ def test_a_script_is_known_by_its_file(module):
     stored = encode_result(1, origin_of(module, "main", "release-1/charge.py"))
     for same in (origin_of(module, "main", "release-2/charge.py"), "charge:main", "shop.charge:main"):
         assert find_other_origin(stored, same) is None
-    for other in (origin_of(module, "main", "refund.py"), "recharge:main"):
-        assert find_other_origin(stored, other) == "charge:main"
+        assert find_other_origin(encode_result(1, same), "charge.py:main") is None
+    for other in (origin_of(module, "main", "refund.py"), "recharge:main", "charge:other", "charge.shop:main"):
+        assert find_other_origin(stored, other) == "charge.py:main"
+
+
+PRINT_ORIGINS = """
+import multiprocessing
+from lessor.client.shared.stored_results import get_origin
+
+def main(): ...
+class Job:
+    def __call__(self): ...
+
+print(get_origin(main), get_origin(Job()), flush=True)
+if __name__ == "__main__":
+    multiprocessing.get_context("spawn").Process(target=main).start()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "module"), [("-m shop.charge", "shop.charge"), ("shop/charge.py", "charge.py"), ("shop/pay", "pay")]
+)
+def test_a_main_module_has_one_name_in_a_program_and_in_its_children(tmp_path, command, module):
+    (tmp_path / "shop").mkdir()
+    for file in ("charge.py", "pay"):
+        (tmp_path / "shop" / file).write_text(PRINT_ORIGINS)
+    output = subprocess.check_output([sys.executable, *command.split()], cwd=tmp_path, text=True, timeout=120)
+    assert output.splitlines() == [f"{module}:main {module}:Job"] * 2
 
 
 @pytest.mark.parametrize("name", ["a\nj1", "\ud83d", "€" * 70_000], ids=["newline", "surrogate", "long"])
