@@ -43,6 +43,7 @@ What is built on that
 
 - `aio/try_lock.py`, `aio/lock_any.py`, `aio/once.py` and `aio/rate_limit.py` are the other ways to guard some work.
   A rate limit gets an `aio/permit.py` through `aio/permit_requests.py`, unless `shared/refusals.py` refuses it first.
+  Its warnings are in `shared/limit_warnings.py`.
   `once` ends in `shared/completion.py`, with `shared/fingerprints.py` and `shared/stored_results.py` for its options.
   Decorators that accept a function as the name start with `prepare_decorator` in `shared/functions.py`.
   `shared/generators.py` wraps generators, and `shared/unused_marks.py` undoes a call that ends before its work begins.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import logging
 from dataclasses import replace
 from typing import Final
 
@@ -11,23 +10,17 @@ from ...core.text import format_name
 from ...core.wire.commands import FOREVER, Claim, ClaimPermits
 from ...core.wire.resources import Resource
 from ...core.wire.results import ClaimStatus, Throttled
-from ...core.wire.traits import NEEDS_VERSION_10
 from ...core.wire.validation import check_namespace, check_operation
-from ..caller_warnings import warn_caller
 from ..clock import now_ms
 from ..errors import AcquireTimeout, Unavailable, expect
 from ..sansio.records import DEFAULT_TERMS, AcquireResult
 from ..shared import telemetry
+from ..shared.limit_warnings import warn_about_old_nodes, warn_if_name_is_shared
 from ..shared.refusals import Limit
 from ..shared.unused_marks import UnusedMarks
 from .connection import AsyncConnection
 from .lease_client import LeaseClient
 from .permit import Permit
-
-log = logging.getLogger("lessor.client.lock")
-
-RECENT_WINDOWS_MAX: Final = 1024
-"""How many names' `per` a client remembers. A request checks its limits in quick succession, so few are enough."""
 
 _LONG_WAIT: Final = (
     ". That is more than one window, so calls are waiting, a restore has paused all grants, or the name is also used "
@@ -47,13 +40,13 @@ async def take_permits(
         check_namespace(namespace)  # a program may have assigned it
         claim = Claim(namespace, resources, client.holder, b"", 0, wait_ms, detached=False, mark_ms=windows_ms[0])
     for limit in _list_limits(claim):
-        _warn_if_name_is_shared(connection, limit)
+        warn_if_name_is_shared(connection, limit)
     span = None if tools is None else telemetry.WaitSpan(tools, namespace, resources)
     marks = UnusedMarks(connection.run_soon)
     try:
         status = await (_wait if wait_ms else _try_unless_flooded)(connection, claim, marks)
         if for_block and not status.permits:
-            _log_plain_permit()
+            warn_about_old_nodes(",".join(client._config.endpoints))  # noqa: SLF001 - package-private
         pairs = zip(resources, status.permits or (None,), strict=True)
         permits = tuple([Permit(client, namespace, resource, info) for resource, info in pairs])
         if span is not None:
@@ -68,35 +61,9 @@ async def take_permits(
         return permits
 
 
-@functools.cache  # not once for each client, because `async_to_sync` creates one for every call
-def _log_plain_permit() -> None:
-    """Report old nodes before the block runs. Raising would break the blocks that never use their `Permit`."""
-    log.warning(
-        "rate limits are enforced, but Permit.adjust, remaining and reset_after raise ClusterTooOld: %s",
-        NEEDS_VERSION_10,
-    )
-
-
 def _list_limits(claim: Claim | ClaimPermits) -> list[Limit]:
     pairs = zip(claim.resources, claim.windows_ms if isinstance(claim, ClaimPermits) else (claim.mark_ms,), strict=True)
     return [(claim.namespace, resource.path, resource.limit, per_ms) for resource, per_ms in pairs]
-
-
-def _warn_if_name_is_shared(connection: AsyncConnection, limit: Limit) -> None:
-    """Report two limits on one name. The service cannot, since they look like a deploy that changes the limit."""
-    windows, (namespace, path, _, per_ms) = connection.recent_windows, limit
-    if windows is None:
-        return
-    if len(windows) >= RECENT_WINDOWS_MAX:
-        windows.clear()
-    if (other_ms := windows.setdefault((namespace, *path), per_ms)) != per_ms:
-        connection.recent_windows = None  # warn only once, because there may be a name for every user
-        per = f"{per_ms / 1000:.12g}s"
-        warn_caller(
-            f"{format_name(path)} has a limit per {other_ms / 1000:.12g}s and one per {per}, which use up each other's "
-            f"permits; give each limit its own name, such as {format_name((*path, per))}, and leave the old name "
-            "unused, because its permits still count"
-        )
 
 
 async def _try_unless_flooded(

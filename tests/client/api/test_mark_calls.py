@@ -209,7 +209,7 @@ def test_the_warning_about_two_limits_points_at_the_call(client, use, is_combine
 
 
 def test_a_client_remembers_few_limits(client, monkeypatch):
-    monkeypatch.setattr("lessor.client.sync.permit_requests.RECENT_WINDOWS_MAX", 2)
+    monkeypatch.setattr("lessor.client.shared.limit_warnings.RECENT_WINDOWS_MAX", 2)
     for user in range(5):
         with client.rate_limit(("api", user), 1, per="1m"):
             assert len(client._connection.recent_windows) <= 2

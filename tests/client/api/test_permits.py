@@ -14,6 +14,7 @@ import lessor
 from lessor import AcquireTimeout, BadRequest, ClientClosed, LockMisused
 from lessor.client.sansio.cluster import History
 from lessor.client.sansio.protocol import Protocol
+from lessor.client.shared.limit_warnings import warn_about_old_nodes
 from lessor.client.shared.refusals import FLOOD_REFUSALS
 from lessor.client.sync import permit_requests
 
@@ -160,14 +161,14 @@ def test_a_refusal_by_the_client_lets_other_tasks_run(node, client):
 
 
 def test_a_current_node_is_not_reported_as_old(client, caplog):
-    permit_requests._log_plain_permit.cache_clear()
+    warn_about_old_nodes.cache_clear()
     with hourly(client, "a", 2) as permit:
         assert (permit.remaining, "ClusterTooOld" in caplog.text) == (1, False)
 
 
 @pytest.mark.slow
 def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_any_work(old, caplog):
-    permit_requests._log_plain_permit.cache_clear()
+    warn_about_old_nodes.cache_clear()
     with start_old(old, "-c", OLD_NODE) as process:
         with lessor.connect(process.stdout.readline().split()[0], request_timeout=60) as client:
             for timeout in (0, None):
@@ -182,6 +183,22 @@ def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_an
                     with pytest.raises(lessor.ClusterTooOld):
                         use()
         process.communicate("", timeout=120)
+
+
+@pytest.mark.slow
+def test_each_old_cluster_is_reported_once_whichever_clients_use_it(old, caplog):
+    async def use(endpoints):
+        async with lessor.aio.connect(endpoints, request_timeout=60) as client, hourly(client, "a", 9):
+            pass
+
+    warn_about_old_nodes.cache_clear()
+    with start_old(old, "-c", OLD_NODE) as first, start_old(old, "-c", OLD_NODE) as second:
+        for process in (first, second):
+            asyncio.run(use(endpoints := process.stdout.readline().split()[0]))
+            with lessor.connect(endpoints, request_timeout=60) as client, hourly(client, "a", 9):
+                assert caplog.text.count(f"enforced on {endpoints}, but") == 1
+        for process in (first, second):
+            process.communicate("", timeout=120)
 
 
 LOAD_AND_CALL = """

@@ -1,0 +1,43 @@
+"""Warns about rate limits that are enforced, but may not do what the program expects."""
+
+import functools
+import logging
+from typing import Final
+
+from ...core.text import format_name
+from ...core.wire.traits import NEEDS_VERSION_10
+from ..caller_warnings import warn_caller
+from .connection import BaseConnection
+from .refusals import Limit
+
+log = logging.getLogger("lessor.client.lock")
+
+RECENT_WINDOWS_MAX: Final = 1024
+"""How many names' `per` a client remembers. A request checks its limits in quick succession, so few are enough."""
+
+
+@functools.cache  # not once for each client, because `async_to_sync` creates one for every call
+def warn_about_old_nodes(endpoints: str) -> None:
+    """Report old nodes before a block runs. Raising would break the blocks that never use their `Permit`."""
+    log.warning(
+        "rate limits are enforced on %s, but Permit.adjust, remaining and reset_after raise ClusterTooOld: %s",
+        endpoints,
+        NEEDS_VERSION_10,
+    )
+
+
+def warn_if_name_is_shared(connection: BaseConnection, limit: Limit) -> None:
+    """Report two limits on one name. The service cannot, since they look like a deploy that changes the limit."""
+    windows, (namespace, path, _, per_ms) = connection.recent_windows, limit
+    if windows is None:
+        return
+    if len(windows) >= RECENT_WINDOWS_MAX:
+        windows.clear()
+    if (other_ms := windows.setdefault((namespace, *path), per_ms)) != per_ms:
+        connection.recent_windows = None  # warn only once, because there may be a name for every user
+        per = f"{per_ms / 1000:.12g}s"
+        warn_caller(
+            f"{format_name(path)} has a limit per {other_ms / 1000:.12g}s and one per {per}, which use up each other's "
+            f"permits; give each limit its own name, such as {format_name((*path, per))}, and leave the old name "
+            "unused, because its permits still count"
+        )
