@@ -4,6 +4,7 @@ import asyncio
 import pickle
 import warnings
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from decimal import Decimal
 from unittest.mock import Mock
 
@@ -95,7 +96,6 @@ async def test_bad_options_are_refused_before_the_work(api):
 @pytest.mark.parametrize(
     ("amount", "fails", "expected"), [(5, False, "first"), (6, False, FingerprintDiffers), (6, True, "second")]
 )
-@pytest.mark.filterwarnings("ignore:.*returns the result of")  # the duplicate is a function of the blocking API
 @scenario
 async def test_a_waiting_duplicate_is_compared_only_with_a_success(api, amount, fails, expected):
     async def work(_):
@@ -107,7 +107,8 @@ async def test_a_waiting_duplicate_is_compared_only_with_a_success(api, amount, 
         return "first"
 
     duplicates = []
-    with ThreadPoolExecutor(1) as pool:
+    replayed = pytest.warns(RuntimeWarning, match="returns the result of")  # the duplicate is another function
+    with replayed if expected == "first" else nullcontext(), ThreadPoolExecutor(1) as pool:
         await outcome(charge, api, work)
     assert (type(error) if (error := duplicates[0].exception()) else duplicates[0].result()) == expected
 

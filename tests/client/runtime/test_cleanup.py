@@ -162,10 +162,19 @@ def test_an_asyncio_client_collected_during_a_turn_finishes_the_turn_first(
     assert observer.describe("x") == []
 
 
-ALLOW_DROPPED_CLIENT = """
-import logging
-logging.lastResort.addFilter(lambda record: "its client was garbage collected" not in record.getMessage())
+PRINT_LOSS_LOG = """
+import logging, sys
+from lessor.client.runtime import engine_log
+engine_log.WAIT_S = 60
+logging.getLogger("lessor.client.shared.loss_log").addHandler(logging.StreamHandler(sys.stdout))
 """
+
+DROPPED_WARNING = "released 'x' because its client was garbage collected"
+
+
+def run_and_list_warnings(program: str, *arguments: str) -> list[str]:
+    return [line.partition(";")[0] for line in run(PRINT_LOSS_LOG + program, *arguments).splitlines()]
+
 
 DROPPED = """
 import asyncio, gc, os, sys, lessor
@@ -186,7 +195,7 @@ assert open_files[1] == open_files[-1], open_files
 
 @pytest.mark.slow
 def test_asyncio_clients_dropped_with_their_loops_leak_no_sockets(node: Embedded, observer: lessor.Client) -> None:
-    run(ALLOW_DROPPED_CLIENT + DROPPED, node.endpoints, observer.namespace)
+    assert run_and_list_warnings(DROPPED, node.endpoints, observer.namespace) == [DROPPED_WARNING] * 4
     assert observer.leases() == []
 
 
@@ -270,8 +279,8 @@ main.waits._log_destroy_pending = False
 LEFT = {
     "blocking": LEFT_OPEN,
     "asyncio": LEFT_OPEN_IN_A_LOOP,
-    "dropped": ALLOW_DROPPED_CLIENT + DROPPED_AT_EXIT,
-    "dropped in a loop": ALLOW_DROPPED_CLIENT + DROPPED_AT_EXIT_IN_A_LOOP,
+    "dropped": DROPPED_AT_EXIT,
+    "dropped in a loop": DROPPED_AT_EXIT_IN_A_LOOP,
     "a loop closed while a task waits": LOOP_CLOSED_WHILE_WAITING,
 }
 
@@ -281,7 +290,8 @@ LEFT = {
 def test_a_program_that_exits_without_closing_releases_its_leases(
     node: Embedded, observer: lessor.Client, program: str
 ) -> None:
-    run(program, node.endpoints, observer.namespace)
+    expected = [DROPPED_WARNING] if program in (DROPPED_AT_EXIT, DROPPED_AT_EXIT_IN_A_LOOP) else []
+    assert run_and_list_warnings(program, node.endpoints, observer.namespace) == expected
     assert observer.leases() == []
 
 
