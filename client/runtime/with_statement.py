@@ -1,10 +1,11 @@
-"""Pairs each `__exit__` call with its `__enter__` when several `with` statements use the same object.
+"""The client's inspection of stack frames, kept in one place so that it is easy to check for each new Python version.
 
+Most of it pairs each `__exit__` call with its `__enter__` when several `with` statements use the same object.
 The thread or task cannot serve as the key, because a block may be entered in one and exited in another, as in a FastAPI
 dependency that yields. However, Python looks up `__exit__` afresh for every `with` statement, always before it calls
 `__enter__`, and so does `contextlib.ExitStack`. The object returned by that lookup therefore identifies the statement.
 
-No other module of the client inspects stack frames. See decision 16 for what it assumes about the interpreter.
+See decision 16 for what this module assumes about the interpreter.
 """
 
 import sys
