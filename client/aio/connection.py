@@ -14,8 +14,8 @@ from ...core.wire.commands import Cancel, ClaimRequest, Complete, CompleteLate, 
 from ...platforms import native
 from ..clock import now_ms
 from ..errors import ClientClosed, LessorError
-from ..runtime.process import check_fork, finalize, retain_for_parent
-from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
+from ..runtime.process import check_fork, retain_for_parent
+from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer, retire_when_collected
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
 from ..shared.callbacks import Callbacks, call_safely
@@ -209,9 +209,7 @@ class AsyncConnection(BaseConnection):
         if self._current_engine is None:
             self.protocol.now_ms = now_ms()
             self._current_engine = LoopEngine(self.protocol)
-            self._finalizer = finalize(
-                self, partial(self._current_engine.retire, SHUTDOWN_TIMEOUT_MS, is_collected=True)
-            )
+            self._finalizer = retire_when_collected(self, self._current_engine)
             self._loop_end_hook = call_at_loop_end(self._on_loop_end)
             register_worker_finalizer()
         elif self._current_engine.loop is not running_loop():

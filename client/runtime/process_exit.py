@@ -7,10 +7,11 @@ import threading
 import weakref
 from contextlib import suppress
 from importlib import import_module
-from typing import Protocol
+from typing import Any, Protocol
 
+from ...platforms import native
 from ..clock import now_ms
-from .process import check_fork, register_fork_hook, retain_for_parent
+from .process import check_fork, finalize, register_fork_hook, retain_for_parent
 
 SHUTDOWN_TIMEOUT_MS = 1_000
 """How long to wait for the service at interpreter exit, or after a client has been garbage collected."""
@@ -32,11 +33,33 @@ class Client(Protocol):
 
 
 class Engine(Protocol):
-    """An engine that is shutting down in the background."""
+    """The part of an engine that is needed to shut it down in the background."""
+
+    def retire(self, timeout_ms: int, *, is_collected: bool = False) -> None:
+        """Start to end the session, without blocking."""
 
     def join(self, timeout: float) -> None:
         """Wait up to `timeout` seconds for the engine to stop."""
 
+
+class _Finalizer:
+    """Retires the engine of a collected client once, whether the garbage collector or the exit gets there first."""
+
+    def __init__(self, client: Client, engine: Engine) -> None:
+        self.client = weakref.ref(client)
+        self.engine = engine
+        self._called = native.allocate_lock()
+
+    def run(self) -> None:
+        if self._called.acquire(blocking=False):
+            try:
+                self.engine.retire(SHUTDOWN_TIMEOUT_MS, is_collected=True)
+            finally:
+                _pending_finalizers.discard(self)
+
+
+_pending_finalizers: set[_Finalizer] = set()
+"""At exit, one may still be running on another thread, or never run, because `weakref.finalize` has been disabled."""
 
 _clients: "weakref.WeakSet[Client]" = weakref.WeakSet()
 _stopping_engines: set[Engine] = set()
@@ -49,6 +72,12 @@ _registered_pids: set[int] = set()
 def shutdown_at_exit(client: Client) -> None:
     """Shut down the client at interpreter exit if it is still alive."""
     _clients.add(client)
+
+
+def retire_when_collected(client: Client, engine: Engine) -> "weakref.finalize[..., Any]":
+    """Shut down the engine once its client has been garbage collected."""
+    _pending_finalizers.add(finalizer := _Finalizer(client, engine))
+    return finalize(client, finalizer.run)
 
 
 def wait_at_exit(engine: Engine) -> None:
@@ -98,14 +127,15 @@ def shutdown_all() -> None:
     check_fork()
     clients = list(_clients)
     deadline_ms = now_ms() + SHUTDOWN_TIMEOUT_MS
-    for client in clients:
+    overdue = [finalizer for finalizer in _pending_finalizers.copy() if finalizer.client() is None]
+    for begin in [client.begin_shutdown for client in clients] + [finalizer.run for finalizer in overdue]:
         try:
-            client.begin_shutdown()
+            begin()
         except Exception:  # still shut down the others
             log.exception("failed to shut down a client")
     for client in clients:
         client.wait_shutdown(max(0, deadline_ms - now_ms()))
-    for engine in list(_stopping_engines):
+    for engine in list(_stopping_engines) + [finalizer.engine for finalizer in overdue]:
         engine.join(max(0, deadline_ms - now_ms()) / 1000)
     _restore_exit_status()
 
@@ -127,6 +157,8 @@ def _retain_parent_engines() -> None:
     for engine in _stopping_engines:
         retain_for_parent(engine)
     _stopping_engines.clear()
+    retain_for_parent(_pending_finalizers.copy())
+    _pending_finalizers.clear()
 
 
 register_fork_hook(_retain_parent_engines)

@@ -12,8 +12,8 @@ from ...platforms import native
 from ...transport.internal_threads import is_internal_thread
 from ..errors import ClientClosed, Unavailable
 from ..runtime import green
-from ..runtime.process import check_fork, finalize, retain_for_parent
-from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
+from ..runtime.process import check_fork, retain_for_parent
+from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer, retire_when_collected
 from ..runtime.task_ids import running_loop_id
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
@@ -245,7 +245,7 @@ class BlockingConnection(BaseConnection):
     def _make_engine(self) -> None:
         self._hub = None
         self._current_engine = Engine(self.protocol)
-        self._finalizer = finalize(self, partial(self._current_engine.retire, SHUTDOWN_TIMEOUT_MS, is_collected=True))
+        self._finalizer = retire_when_collected(self, self._current_engine)
 
     @property
     def _engine(self) -> Engine:

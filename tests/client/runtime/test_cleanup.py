@@ -290,9 +290,53 @@ LEFT = {
 def test_a_program_that_exits_without_closing_releases_its_leases(
     node: Embedded, observer: lessor.Client, program: str
 ) -> None:
-    expected = [DROPPED_WARNING] if program in (DROPPED_AT_EXIT, DROPPED_AT_EXIT_IN_A_LOOP) else []
-    assert run_and_list_warnings(program, node.endpoints, observer.namespace) == expected
+    allowed = {
+        DROPPED_AT_EXIT: [[DROPPED_WARNING], []],  # the engine's thread may still refer to the client at the exit
+        DROPPED_AT_EXIT_IN_A_LOOP: [[DROPPED_WARNING]],
+    }
+    assert run_and_list_warnings(program, node.endpoints, observer.namespace) in allowed.get(program, [[]])
     assert observer.leases() == []
+
+
+COLLECTED_DURING_EXIT = """
+import asyncio, atexit, gc, sys, weakref, lessor
+@atexit.register
+def drop():
+    connection = weakref.ref(clients.pop()._connection)
+    while connection() is not None:
+        gc.collect()
+api, finish = (lessor.aio, asyncio.run) if sys.argv[3] == "asyncio" else (lessor, id)
+clients = [api.connect(sys.argv[1], sys.argv[2])]
+finish(clients[0].acquire("x", ttl=600))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("api", ["blocking", "asyncio"])
+def test_a_client_that_is_collected_too_late_for_its_finalizer_releases_its_leases(node, observer, api):
+    warnings = run_and_list_warnings(COLLECTED_DURING_EXIT, node.endpoints, observer.namespace, api)
+    assert (observer.leases(), warnings) == ([], [DROPPED_WARNING])
+
+
+FINALIZER_STALLS = """
+import gc, sys, threading, lessor
+from lessor.client.sync.engine import Engine
+collected, awaited, retire, join = threading.Event(), threading.Event(), Engine.retire, Engine.join
+Engine.retire = lambda *args, **kwargs: (collected.set(), awaited.wait(), retire(*args, **kwargs))
+Engine.join = lambda *args: (awaited.set(), join(*args))
+def work():
+    lessor.connect(sys.argv[1], sys.argv[2]).acquire("x", ttl=600)
+    while not collected.is_set():
+        gc.collect()
+threading.Thread(target=work, daemon=True).start()
+collected.wait()
+"""
+
+
+@pytest.mark.slow
+def test_the_exit_waits_for_a_client_that_another_thread_is_collecting(node, observer):
+    warnings = run_and_list_warnings(FINALIZER_STALLS, node.endpoints, observer.namespace)
+    assert (observer.leases(), warnings) == ([], [DROPPED_WARNING])
 
 
 REQUEST_AT_EXIT = """
