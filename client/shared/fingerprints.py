@@ -56,7 +56,7 @@ def _encode(value: object) -> bytes:
     raise BadRequest(
         f"a fingerprint cannot contain a value of type {type(value).__name__}; return the fields that matter, such as "
         "strings, bytes, numbers, Decimals or UUIDs, in a list or a plain dict. For a Pydantic model, return "
-        'model.model_dump(mode="json")'
+        "model.model_dump(), and convert such fields yourself, as in secret.get_secret_value() or str(url)"
     )
 
 
