@@ -64,7 +64,7 @@ class BaseConnection:
     def __init__(self, *, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
         self._protocol = make_protocol()
         self.request_timeout_ms = request_timeout_ms
-        self.recent_windows: dict[tuple[str, ...], int] | None = {}  # see `permit_requests._warn_if_name_is_shared`
+        self.recent_windows: dict[tuple[str, ...], int] | None = {}  # see `limit_warnings.warn_if_name_is_shared`
         self._refusals: Refusals | None = None
         self._make_protocol = make_protocol
         self._closed = False

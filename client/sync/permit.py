@@ -22,7 +22,7 @@ class Permit:
     """What a `with` block of `rate_limit` yields. It stays usable after the block.
 
     All its members raise `ClusterTooOld` if a node was older than 0.9.0 when the permit was given. A process logs a
-    warning before the first such block runs.
+    warning before its first block on such a cluster runs.
 
     >>> with lessor.rate_limit("model-tokens", 9_000, per="1m", cost=2_000) as permit:
     ...     print(permit.remaining)
