@@ -55,8 +55,8 @@ def _encode(value: object) -> bytes:
             return b"d" + b"".join(sorted(map(_hash, value.items())))
     raise BadRequest(
         f"a fingerprint cannot contain a value of type {type(value).__name__}; return the fields that matter, such as "
-        "strings, bytes, numbers, Decimals or UUIDs, in a list or a plain dict. For a Pydantic model, return "
-        "model.model_dump(), and convert such fields yourself, as in secret.get_secret_value() or str(url)"
+        "strings, bytes, numbers, Decimals or UUIDs, in a list or a plain dict. Convert any other value, as in "
+        "str(url) or, for Pydantic, model.model_dump() and secret.get_secret_value()"
     )
 
 
