@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+import weakref
 from collections.abc import Iterator
 
 import pytest
@@ -60,6 +61,13 @@ def test_a_collected_client_releases_its_leases(node: Embedded, observer: lessor
     gc.collect()
     until(lambda: observer.describe("x") == [], "it is released")
     until(lambda: engine.ended, "and the thread has ended")
+    engine = weakref.ref(engine)
+
+    def is_freed():
+        gc.collect()
+        return engine() is None
+
+    until(is_freed, "nothing keeps the engine")
 
 
 def test_an_acquire_and_its_release_leave_nothing_to_the_garbage_collector(observer: lessor.Client) -> None:
@@ -420,6 +428,26 @@ FORKED = read_program(__file__, "fork.py")
 def test_a_forked_child_loses_the_leases_and_gets_a_fresh_session(node: Embedded, observer: lessor.Client) -> None:
     run(FORKED, node.endpoints, observer.namespace)
     assert observer.leases() == []
+
+
+DROPPED_IN_A_CHILD = """
+import gc, os, sys, warnings, weakref, lessor
+client = lessor.connect(sys.argv[1], sys.argv[2])
+client._connection._engine.retire = lambda *_, **__: print("retired in the", "parent" if child else "child")
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # about forking with threads
+    child = os.fork()
+if child:
+    assert os.waitpid(child, 0)[1] == 0
+else:
+    client = weakref.ref(client._connection)
+    gc.collect()
+    assert client() is None
+"""
+
+
+@pytest.mark.slow
+def test_a_child_that_drops_a_client_and_exits_leaves_the_parents_engine_alone(node, observer):
+    assert run(DROPPED_IN_A_CHILD, node.endpoints, observer.namespace) == "retired in the parent"
 
 
 FORKED_IN_A_LOOP = read_program(__file__, "fork_in_a_loop.py")
