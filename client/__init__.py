@@ -45,6 +45,7 @@ What is built on that
   A rate limit gets an `aio/permit.py` through `aio/permit_requests.py`, unless `shared/refusals.py` refuses it first.
   Its warnings are in `shared/limit_warnings.py`.
   `once` ends in `shared/completion.py`, with `shared/fingerprints.py` and `shared/stored_results.py` for its options.
+  A result names its function with `shared/origins.py`.
   Decorators that accept a function as the name start with `prepare_decorator` in `shared/functions.py`.
   `shared/generators.py` wraps generators, and `shared/unused_marks.py` undoes a call that ends before its work begins.
 - `aio/recipes/` has elections, semaphores, singleton jobs and more. `aio/client.py` has a factory method for each, and

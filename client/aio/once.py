@@ -26,8 +26,9 @@ from ..shared.fingerprints import hash_fingerprint
 from ..shared.functions import prepare_decorator
 from ..shared.name_function import NameFunction
 from ..shared.once import OnceOptions, ensure_done, log
+from ..shared.origins import get_origin
 from ..shared.recipes import SKIPPED, Skipped
-from ..shared.stored_results import decode_result, encode_result, fetch_result, find_other_origin, get_origin
+from ..shared.stored_results import decode_result, encode_result, fetch_result, find_other_origin
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
 from .lock import Lock

@@ -4,13 +4,9 @@ A stored result is its origin, a letter for its format, and the content (docs/in
 the function that returned it. That only ever causes a warning, since renaming a function must not repeat its work.
 """
 
-import inspect
 import json
 import math
-import sys
 from dataclasses import replace
-from functools import partial
-from pathlib import PurePath
 from typing import Any, Final
 
 from ...core import limits
@@ -20,44 +16,18 @@ from ...core.wire.results import StoredResult
 from ..errors import ResultNotStored
 from ..sansio.calls import ResultCallback, ResultOrError
 from ..sansio.protocol import Protocol
+from .origins import may_be_same_function
 
 _BYTES, _JSON, _ORIGIN = b"b", b"j", b"f"
-
-_MAIN_MODULES: Final = ("__main__", "__mp_main__")
 
 _TOO_LARGE: Final = f"it is larger than {limits.RESULT_BYTES_MAX:,} bytes; return an ID instead"
 _ADVICE: Final = "return bytes, or plain dicts, lists, strings, numbers, booleans and None"
 
 
-def get_origin(function: Any) -> str:
-    """Return `module:name` for a callable, or `file.py:name` if it is defined in a script."""
-    while isinstance(function, partial) and not hasattr(function, "__qualname__"):
-        function = function.func
-    module = getattr(function, "__module__", None) or ""
-    if module in _MAIN_MODULES:
-        variables = getattr(inspect.unwrap(function), "__globals__", None)  # a callable object has none
-        module = _identify_main(variables or getattr(sys.modules.get(module), "__dict__", {}))
-    name = getattr(function, "__qualname__", type(function).__qualname__)
-    origin = f"{module}:{name}".replace("\n", " ")
-    return origin.encode(errors="replace")[-limits.RESULT_ORIGIN_BYTES_MAX :].decode(errors="ignore")
-
-
-def _identify_main(variables: dict[str, Any]) -> str:
-    """Name a main module by its globals. Leave out a script's directory, which often changes with each deploy."""
-    name: str = getattr(variables.get("__spec__"), "name", "__main__")  # the argument of `python -m`
-    return name if name not in _MAIN_MODULES else PurePath(variables.get("__file__") or "__main__").name
-
-
 def find_other_origin(data: bytes, origin: str) -> str | None:
     """Return the origin of a stored result, unless it is unknown or may be the same function as `origin`."""
     other, _ = _split_origin(data)
-    return None if other in ("", origin, _as_script(origin)) or _as_script(other) == origin else other
-
-
-def _as_script(origin: str) -> str:
-    """Return the origin that a function has when its file is run as a script, which does not know its package."""
-    module, _, name = origin.rpartition(":")
-    return f"{module.rpartition('.')[2]}.py:{name}"
+    return None if not other or may_be_same_function(origin, other) else other
 
 
 def _split_origin(data: bytes) -> tuple[str, bytes]:

@@ -14,7 +14,8 @@ import pytest
 
 from lessor import BadRequest, ResultNotStored
 from lessor.client.shared.fingerprints import hash_fingerprint
-from lessor.client.shared.stored_results import decode_result, encode_result, find_other_origin, get_origin
+from lessor.client.shared.origins import get_origin
+from lessor.client.shared.stored_results import decode_result, encode_result, find_other_origin
 from lessor.core.limits import DATA_BYTES_MAX, RESULT_BYTES_MAX
 
 CYCLE = []
@@ -55,7 +56,7 @@ def test_a_script_is_known_by_its_file(module):
 
 PRINT_ORIGINS = """
 import multiprocessing
-from lessor.client.shared.stored_results import get_origin
+from lessor.client.shared.origins import get_origin
 
 def main(): ...
 class Job:
