@@ -7,7 +7,7 @@ import warnings
 import weakref
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack, nullcontext, suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast, overload
 
@@ -37,6 +37,7 @@ from ..client.aio.task_id import current_task_id
 from ..client.durations import Duration
 from ..client.errors import BadRequest, LockMisused
 from ..client.resources import ResourceSpec
+from ..client.runtime.process import finalize
 from ..client.runtime.with_statement import Caller
 from ..client.shared import task_leases
 from ..client.shared.lease import BaseLease, was_released
@@ -416,7 +417,7 @@ class _LockedTransaction(Generic[L]):
         self.is_ending = False
         for name in ("commit", "rollback"):
             _listen(self.listeners, connection, name, _check_wrapped)
-        self._finalizer = weakref.finalize(self, _end, self.users, _release_in_background)  # for an abandoned session
+        self._finalizer = finalize(self, partial(_end, self.users, _release_in_background))  # for an abandoned session
         vars(connection).update(_lessor_transaction=self, _commit_impl=self.commit, _rollback_impl=self.rollback)
 
     def commit(self) -> None:

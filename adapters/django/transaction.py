@@ -244,7 +244,9 @@ class _ConnectionHooks:
         wrappers = {name: functools.partial(getattr(self, name), getattr(connection, name)) for name in WRAPPED_METHODS}
         vars(connection).update(wrappers, _lessor_hooks=self)
         # A thread can exit in the middle of a transaction if autocommit is off.
-        weakref.finalize(connection, self.leases.end, id(connection), functools.partial(Lease.release, wait=False))
+        release = functools.partial(Lease.release, wait=False)
+        finalizer = weakref.finalize(connection, self.leases.end, id(connection), release)  # also in a forked child
+        finalizer.atexit = False  # an exit handler may still commit
 
     @property
     def fences(self) -> Fences[Lease]:
