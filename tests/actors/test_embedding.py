@@ -19,6 +19,7 @@ from lessor.transport.ingress.inspection import close_ports, iter_connections
 
 from ..support.children import ALLOW_FORK, read_program
 from ..support.platforms import needs_linux
+from ..support.progress import without_progress
 from ..support.project import ROOT
 from ..support.sockets import HOST, free_port
 from ..support.tiers import mostly_slow
@@ -33,7 +34,7 @@ def run(program: str, *arguments: str) -> str:
         timeout=90,
         check=False,
     )
-    assert (result.returncode, result.stderr) == (0, "")
+    assert (result.returncode, without_progress(result.stderr)) == (0, "")
     return result.stdout.strip()
 
 

@@ -15,12 +15,12 @@ import pytest
 from lessor.cli.app import main
 
 from ..cli.commands import lessor_process, run_process
+from ..support.progress import without_progress
 from ..support.waiting import until
 
 READ_ONLY = ("ls", "show", "status", "doctor")
 UNTIL_INTERRUPTED = ("serve", "watch", "hold")
 PLACEHOLDER = re.compile(r"\bh[1-5]\b|:7411\b|(?<!\S)/var/lib/")
-PROGRESS = re.compile(r"^lessor [\w -]+: (?:waiting|acquired .* after)\b.*\n", re.MULTILINE)
 
 DURATION = r"(?:[\d.]+(?:ms|[smhd]))+\b"
 VARYING = {
@@ -59,7 +59,7 @@ def run(command: str, *, confirm: bool = False) -> str:
     program, *arguments = shlex.split(command)
     assert program == "lessor"
     if arguments[0] == "lock":  # it takes over the signals and the children of its process
-        return PROGRESS.sub("", run_process(*arguments, stderr=subprocess.STDOUT).out)
+        return without_progress(run_process(*arguments, stderr=subprocess.STDOUT).out)
 
     def type_yes() -> str:
         screen.write("y\n")
@@ -70,7 +70,7 @@ def run(command: str, *, confirm: bool = False) -> str:
             stack.enter_context(patch.object(screen, "isatty", return_value=True))
             stack.enter_context(patch("sys.stdin", Mock(isatty=lambda: True, readline=type_yes)))
         main(arguments)
-    return PROGRESS.sub("", screen.getvalue())
+    return without_progress(screen.getvalue())
 
 
 def replay_until_interrupted(command: str, shown: str) -> None:
@@ -82,7 +82,7 @@ def replay_until_interrupted(command: str, shown: str) -> None:
     screen = Path("screen.txt")
 
     def read() -> str:
-        return PROGRESS.sub("", screen.read_text(encoding="utf-8"))
+        return without_progress(screen.read_text(encoding="utf-8"))
 
     with (
         screen.open("wb") as file,

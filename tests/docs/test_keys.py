@@ -16,13 +16,11 @@ import pytest
 from lessor.cli.app import main
 
 from ..cli.commands import serving
+from ..support.progress import without_progress
 from ..support.sockets import free_port
 from ..support.upgrades import wait_for_upgrade
 from .manual import PAGES, example, manual_text
 from .output import matches
-
-PROGRESS = re.compile(r"^lessor [\w -]+: waiting\b.*\n", re.MULTILINE)
-"""The reports that a command adds on a slow machine."""
 
 
 @pytest.fixture
@@ -44,7 +42,7 @@ def test_the_console_blocks_of_the_security_guide() -> None:
     for command, shown in PAGES["docs/operations/security.md"].console_steps:
         with redirect_stdout(StringIO()) as terminal, redirect_stderr(terminal):
             code = main(shlex.split(command.removeprefix("lessor ")))
-        printed = PROGRESS.sub("", terminal.getvalue())
+        printed = without_progress(terminal.getvalue())
         assert matches(shown, printed), f"$ {command}\n{printed}"
         assert code == 0
 
@@ -55,7 +53,7 @@ def test_a_key_that_is_issued_into_a_file_takes_a_lock(monkeypatch: pytest.Monke
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     block = example("lessor keys issue shop", ">shop.key")
     printed = subprocess.check_output(["sh", "-ec", block.text], stderr=subprocess.STDOUT, text=True, timeout=120)
-    assert PROGRESS.sub("", printed) == block.output
+    assert without_progress(printed) == block.output
 
 
 def test_the_manual_shows_no_whole_key() -> None:

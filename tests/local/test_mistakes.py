@@ -16,6 +16,7 @@ from lessor.transport.local import directory as directories
 
 from ..cli.commands import run_process
 from ..support.platforms import require_linux
+from ..support.progress import without_progress
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
@@ -104,7 +105,7 @@ def test_a_signalled_command_leaves_the_node_that_it_started_running(directory, 
     script = f"import lessor, os; lessor.connect({endpoint!r}, request_timeout=60).ping(); os.kill(os.getpid(), 15)"
     with lessor.embedded() as node:
         result = run_process("lock", "-q", "x", "--endpoints", node.endpoints, "--", sys.executable, "-c", script)
-    assert (result.code, result.err, directory.is_running()) == (143, "", True)
+    assert (result.code, without_progress(result.err), directory.is_running()) == (143, "", True)
 
 
 def test_a_process_that_cannot_be_created_is_not_blamed_on_the_directory(endpoint, monkeypatch):

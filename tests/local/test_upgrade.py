@@ -10,6 +10,7 @@ import pytest
 
 import lessor
 
+from ..support.progress import without_progress
 from ..support.releases import import_release
 from ..support.waiting import until
 
@@ -32,7 +33,7 @@ def test_a_client_keeps_its_lease_from_the_old_node_to_the_new_one(directory, en
         command = [sys.executable, "-c", f"import lessor; client = lessor.connect(request_timeout=60); {program}"]
         return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=90, check=False)
 
-    assert not run_old("client.acquire('kept', ttl=3600, detached=True)").stderr
+    assert not without_progress(run_old("client.acquire('kept', ttl=3600, detached=True)").stderr)
     assert directory.format_file.read_text() == "1\n"
     with lessor.connect(endpoint, request_timeout=60) as client:
         lease = client.acquire("job", ttl=300)

@@ -11,6 +11,8 @@ import pytest
 
 from lessor.transport.local.directory import LocalDirectory
 
+from ..support.progress import without_progress
+
 pytestmark = [pytest.mark.deep, pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
 OWNER, MEMBER, STRANGER, GROUP = 61001, 61002, 61003, 61000
@@ -56,7 +58,7 @@ def shared():
 
 def take(user, directory):
     done = run_as(user, "-c", TAKE, directory.path)
-    assert not done.stderr
+    assert not without_progress(done.stderr)
     return done.stdout.strip()
 
 

@@ -11,6 +11,7 @@ import lessor
 from lessor.cli.app import COMMAND_MODULES, main
 from lessor.transport.ports import reserve_base_port
 
+from ..support.progress import without_progress
 from .programs import LESSOR, PYTHON, WAIT_S, press_ctrl_c, read_until, run, with_ctrl_c
 
 INTERRUPTIBLE = (*PYTHON, with_ctrl_c("from lessor.cli.main import main; sys.exit(main())"))
@@ -147,8 +148,7 @@ def test_hold_and_watch_run_until_ctrl_c(node, start):
     hold = start(*INTERRUPTIBLE, "hold", "job")
     read_until(hold.stdout, "holding")
     status, output = press_ctrl_c(hold)
-    progress = r"lessor hold: (waiting|acquired) .*\n"  # printed if the machine is slow
-    assert (status, re.sub(progress, "", output)) == (0, "released 'job'\n")
+    assert (status, without_progress(output)) == (0, "released 'job'\n")
     assert json.loads(read_until(watch.stdout, "released"))["kind"] == "released"
     assert press_ctrl_c(watch)[0] in (0, 130)
 

@@ -15,6 +15,7 @@ from lessor.cli.app import main
 from lessor.client.shared import settings
 from lessor.client.shared.client import Options, SessionOptions
 
+from ...support.progress import messages_without_progress
 from ...support.tiers import mostly_slow
 
 
@@ -89,7 +90,7 @@ def test_whatever_finds_the_cluster_finds_the_namespace(url, monkeypatch, caplog
     assert lessor.connect([url]).namespace == "shop"
     with settings.use_test_cluster(url.removesuffix("/shop").replace("lessor:", "tcp:"), ""):
         assert {entry(None).namespace for entry in DEFAULTS} == {"shop"}
-    assert not caplog.text
+    assert not messages_without_progress(caplog)
 
 
 def test_a_list_of_nodes_keeps_the_namespace_of_the_variable(url, node, monkeypatch, tmp_path, caplog):
@@ -97,7 +98,7 @@ def test_a_list_of_nodes_keeps_the_namespace_of_the_variable(url, node, monkeypa
     for endpoints in (node.endpoints, url.removesuffix("/shop")):
         lessor.configure(endpoints)
         assert {entry(None).namespace for entry in DEFAULTS} == {"shop"}
-    assert not caplog.text
+    assert not messages_without_progress(caplog)
     lessor.configure(f"local:{tmp_path}")
     assert lessor.default_client().namespace == "default"
 
@@ -214,7 +215,7 @@ def test_configuring_other_options_keeps_the_locks_where_they_are(url, monkeypat
     assert (lease.namespace, lease.holder) == ("shop", "second")
     lessor.configure(namespace="other")
     assert lock(None).namespace == "other"
-    assert not caplog.text
+    assert not messages_without_progress(caplog)
     lessor.configure("tcp://127.0.0.1:2")
     assert "dropped the namespace 'other'" in caplog.text
 
@@ -225,7 +226,7 @@ def test_a_client_that_was_made_before_configure_is_warned_about(url, node, monk
         pass
     deliberate = lessor.connect(namespace="default"), lessor.connect(url)
     lessor.configure(namespace="first")
-    assert not caplog.text, (closed, deliberate)
+    assert not messages_without_progress(caplog), (closed, deliberate)
     lessor.configure(node.endpoints, "default")
     with lessor.connect():
         lessor.configure(namespace="second")
