@@ -14,6 +14,7 @@ import lessor
 from lessor import BadRequest, ClientClosed, LeaseLost, LeaseState, Loss, Unavailable
 from lessor.actors.embedded import Embedded
 from lessor.client import clock
+from lessor.client.sansio.protocol import Protocol
 from lessor.core.limits import LIST_PAGE_MAX
 from lessor.core.wire.requests import Request
 from lessor.transport import sockets
@@ -201,12 +202,23 @@ def test_concurrent_requests_travel_in_one_packet(
     monkeypatch.setattr(
         "lessor.client.sansio.requests.RESPONSE_TIMEOUT_MS", 60_000
     )  # a slow machine must not cause retries
+    connected, handle_connect = [], Protocol.handle_connect
+
+    def record_connect(protocol: Protocol, *arguments: Any) -> None:
+        connected.append(protocol)
+        handle_connect(protocol, *arguments)
+
+    monkeypatch.setattr(Protocol, "handle_connect", record_connect)
 
     async def body(unused: Client) -> None:
         async with lessor.aio.connect(node.endpoints, unused.namespace, session_timeout=600) as client:
             await client.describe("x")
-            sent: list[int] = []
             pump = client._connection._engine._pump  # type: ignore[union-attr]
+            # ZeroMQ may report the connection after its first response. The next request then goes alone, as a probe.
+            while pump.protocol not in connected:
+                await client.describe("x")
+            await client.describe("x")
+            sent: list[int] = []
             original = pump.send
 
             def send(packets: Any) -> Any:
