@@ -4,11 +4,9 @@ import argparse
 import gc
 import logging
 import os
-import signal
 import sys
-import threading
 import time
-from collections.abc import Callable
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -16,7 +14,6 @@ from ...core.diagnostics.health import LIVENESS_TIMEOUT_S
 from ...core.endpoints import LOOPBACK, parse_cluster
 from ...core.errors import BadRequest, LessorError
 from ...platforms.fd_limits import raise_fd_limit
-from ...platforms.posix import HANGUP
 from ...platforms.prctl import exit_with_parent
 from ...transport.security.keys import redact
 from ...transport.security.secret import find_node_keys
@@ -29,6 +26,7 @@ from ..options import Choice, host, port, positive_int
 from ..parser import Commands, Parser
 from ..streams import drain_output, non_blocking_output
 from . import serve_single
+from .serve_signals import StopSignal
 
 if TYPE_CHECKING:
     from ...actors.local import LocalHost
@@ -87,12 +85,6 @@ SWITCH_INTERVAL_S: Final = 0.001
 in the event loop can be delayed by this much. Python's default of 5 ms would dominate request latency."""
 
 SIGNAL_POLL_S: Final = 0.5
-
-START_GRACE_S: Final = 2.0
-"""How long a signal waits for a starting node, which may need minutes to check its data or to reach its database."""
-
-FLUSH_TIMEOUT_S: Final = 0.2
-"""How long to wait for pending log output to drain after a second signal."""
 
 log = logging.getLogger("lessor")
 
@@ -246,7 +238,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     command_log.start(options.log_level)
     log.debug("the file descriptor limit is %d", raise_fd_limit())
-    stop_signal = StopSignal(may_abandon_start=not (local or options.is_temporary))  # those have files to remove
+    stop_signal = StopSignal()
     config = NodeConfig(
         options.node_id,
         options.cluster,
@@ -270,8 +262,12 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
             _abort(role, error)
 
     try:
-        with run_service(config, on_fatal, http_address=http_address, notify_socket=notify_socket) as service:
-            stop_signal.note_started()
+        with ExitStack() as stack:
+            has_files_to_remove = local or options.is_temporary
+            with nullcontext() if has_files_to_remove else stop_signal.abandoning_slow_start():
+                service = stack.enter_context(
+                    run_service(config, on_fatal, http_address=http_address, notify_socket=notify_socket)
+                )
             if options.dev:
                 serve_single.print_instructions(options, is_authenticated=keys is not None)
             if local:
@@ -294,49 +290,6 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
         return choose_exit_code(error, started=False)
     log.info("node %d stopped on %s", options.node_id, reason)
     return exit_codes.OK
-
-
-class StopSignal:
-    """Turns SIGTERM, SIGINT and SIGHUP into a graceful shutdown request that does not interrupt running code."""
-
-    def __init__(self, *, may_abandon_start: bool = False) -> None:
-        """With `may_abandon_start`, a signal ends the process unless `note_started` is called in `START_GRACE_S`."""
-        self._waits_for_node = not may_abandon_start
-        self._received = threading.Event()
-        self._name = ""
-        signal.signal(signal.SIGTERM, self._handle)
-        signal.signal(signal.SIGINT, self._handle)
-        if signal.getsignal(HANGUP) is not signal.SIG_IGN:  # respect nohup
-            signal.signal(HANGUP, self._handle)
-
-    def note_started(self) -> None:
-        self._waits_for_node = True
-
-    def wait(self, *, on_poll: Callable[[], str], interval_s: float = SIGNAL_POLL_S) -> str:
-        """Return the name of the first signal, or the first reason to stop that a periodic `on_poll` returns."""
-        # Use a timeout, because a signal that arrives just before the wait starts would not wake it up.
-        while not self._received.wait(interval_s):
-            if reason := on_poll():
-                return reason
-        return self._name
-
-    def _handle(self, signum: int, _frame: Any) -> None:
-        if self._received.is_set():
-            # Exit immediately on a second signal. This is safe because every acknowledged write is already on disk.
-            drain_output(FLUSH_TIMEOUT_S)
-            os._exit(exit_codes.SIGNALLED + signum)
-        self._name = signal.Signals(signum).name
-        self._received.set()
-        if not self._waits_for_node:
-            timer = threading.Timer(START_GRACE_S, self._abandon_start)
-            timer.daemon = True
-            timer.start()
-
-    def _abandon_start(self) -> None:
-        if not self._waits_for_node:  # as safe as a crash, and the node has acknowledged nothing yet
-            log.info("the node stopped on %s while it was starting", self._name)
-            drain_output(FLUSH_TIMEOUT_S)
-            os._exit(exit_codes.OK)
 
 
 def _abort(_role: str, error: BaseException) -> NoReturn:

@@ -27,6 +27,32 @@ def open_store(*_, **__):
     threading.Event().wait()
 """
 
+STORE_THAT_BLOCKS_IN_C = """
+import functools, os, sqlite3
+
+def open_store(*_, **__):
+    holder, waiter = [sqlite3.connect(__file__ + ".db", timeout=600) for _ in range(2)]
+    holder.execute("BEGIN EXCLUSIVE")
+    waiter.create_function("announce", 0, functools.partial(os.write, 2, b"opening\\n"))  # runs no Python code
+    waiter.executescript("SELECT announce(); BEGIN EXCLUSIVE")
+"""
+
+SIGNAL_AT_EACH_LINE_OF_THE_WAIT = """
+import itertools, signal, sys
+from lessor.cli.commands.serve_signals import StopSignal
+
+def trace(*_):
+    if next(steps) == chosen:
+        signal.raise_signal(signal.SIGTERM)
+    return trace
+
+for chosen in range(100):
+    steps, stop_signal = itertools.count(), StopSignal()
+    sys.settrace(trace)
+    print(stop_signal.wait(on_poll=str, interval_s=0.001))
+    sys.settrace(None)
+"""
+
 NODE_WITH_A_HUNG_ROLE = """
 import sys
 from lessor.actors.monitoring.monitor import Monitor
@@ -81,8 +107,9 @@ def test_a_node_with_a_hung_role_does_not_report(health: Path, tmp_path: Path) -
 
 
 @pytest.mark.deep
-def test_a_signal_ends_a_node_whose_start_takes_long(health: Path, tmp_path: Path) -> None:
-    (tmp_path / "slow.py").write_text(STORE_THAT_NEVER_OPENS)
+@pytest.mark.parametrize("store", [STORE_THAT_NEVER_OPENS, STORE_THAT_BLOCKS_IN_C], ids=["python", "c"])
+def test_a_signal_ends_a_node_whose_start_takes_long(health: Path, tmp_path: Path, store: str) -> None:
+    (tmp_path / "slow.py").write_text(store)
     options = ("--data", str(tmp_path / "data"), "--port", str(free_port()), "--store", "slow:open_store")
     node = lessor_process("serve", *options, env=os.environ | {"PYTHONPATH": str(tmp_path)})
     read_until(node, "opening")
@@ -90,6 +117,12 @@ def test_a_signal_ends_a_node_whose_start_takes_long(health: Path, tmp_path: Pat
     result = finish(node, timeout=60)
     assert (result.code, "stopped on SIGTERM while it was starting" in result.err) == (exit_codes.OK, True)
     assert health.stat().st_mtime == 0
+
+
+@pytest.mark.slow
+def test_a_signal_stops_a_running_node_whenever_it_arrives() -> None:
+    output = subprocess.check_output([sys.executable, "-c", SIGNAL_AT_EACH_LINE_OF_THE_WAIT], text=True, timeout=60)
+    assert output == "SIGTERM\n" * 100
 
 
 @pytest.mark.deep
