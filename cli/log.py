@@ -5,7 +5,8 @@ import logging
 import sys
 import time
 import traceback
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from ..core.errors import LessorError
@@ -14,6 +15,18 @@ from .output import pluralize, print_error
 from .parser import Parser
 
 FORMATS: Final = ("text", "json")
+
+
+@contextmanager
+def silenced(*loggers: logging.Logger) -> Iterator[None]:
+    """Disable some of the client's loggers, for a command that reports the same things in its own way."""
+    for logger in loggers:
+        logger.disabled = True
+    try:
+        yield
+    finally:
+        for logger in loggers:
+            logger.disabled = False
 
 
 class TextFormatter(logging.Formatter):

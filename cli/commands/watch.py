@@ -26,6 +26,7 @@ from ...transport.resolver import describe_unresolved_hosts
 from .. import exit_codes
 from ..connection import connect_client
 from ..errors import describe_leaderless_fault, find_key_refusal
+from ..log import silenced
 from ..name_hints import print_name_hints
 from ..names import PATH_HELP, Path, add_name_argument, format_path, get_path
 from ..options import add_endpoints, add_json, add_request_timeout, non_empty_str, non_negative_int
@@ -137,9 +138,8 @@ def run(options: argparse.Namespace) -> int:
         if _is_session_event(kind) and not options.all:
             options.parser.error(f"--kind {kind} requires --all")
     path = () if options.name is None else get_path(options)
-    progress_log.log.disabled = True  # this command reports outages itself
     try:
-        with connect_client(options) as client:
+        with silenced(progress_log.log), connect_client(options) as client:
             name, below = None if options.all else path, options.below or not path
             # Unlike that of `client.revision`, a refusal of this query names what is watched.
             read_page = partial(client.events, name, since=UNREACHABLE_REVISION, below=below)
@@ -153,8 +153,6 @@ def run(options: argparse.Namespace) -> int:
                 _follow(watch, monitor, path, options)
     except KeyboardInterrupt:
         return exit_codes.INTERRUPTED
-    finally:
-        progress_log.log.disabled = False
     raise AssertionError("a watch only ends on interrupt")
 
 

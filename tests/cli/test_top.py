@@ -174,6 +174,17 @@ def test_top_refreshes_until_it_is_stopped(
 
 
 @pytest.mark.deep
+def test_a_slow_response_prints_nothing_over_the_screen(service, tmp_path, monkeypatch):
+    every_request_is_slow = "from lessor.client.shared import progress_log; progress_log.FIRST_WARNING_MS = 1"
+    (tmp_path / "sitecustomize.py").write_text(every_request_is_slow)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    with top(service, tmp_path) as terminal:
+        for _ in range(3):
+            terminal.read_until("no leases held")
+        os.write(terminal.master, b"q")
+
+
+@pytest.mark.deep
 def test_top_continues_after_an_outage(tmp_path: Path) -> None:
     with Cluster(1) as cluster, cluster.client() as client, top(cluster.endpoint_of(1), tmp_path) as terminal:
         client.acquire("nightly", ttl=600, detached=True)

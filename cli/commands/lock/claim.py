@@ -24,6 +24,7 @@ from ....transport.local.endpoint import find_directory
 from ... import exit_codes
 from ...connection import connect_client
 from ...errors import explain_error
+from ...log import silenced
 from ...names import parse_name
 from ...options import add_client_options, duration, get_command_name, non_empty_str, positive_duration, positive_int
 from ...output import print_error
@@ -111,15 +112,14 @@ def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback, *, for
     """
     # Block the signals before the client starts its threads. They inherit the mask, so only this thread gets signals.
     signals = SignalReceiver(FORWARDED)
-    progress_log.log.disabled = loss_log.log.disabled = True  # these commands print their own messages
     try:
-        return _acquire_and_run(options, signals, callback, for_children=for_children)
+        with silenced(progress_log.log, loss_log.log):
+            return _acquire_and_run(options, signals, callback, for_children=for_children)
     except (Refused, ClusterTooOld) as error:
         # Avoid exit code 1, which could be mistaken for the exit code of the command that `lessor lock` runs.
         print_error(get_command_name(options), explain_error(error, options))
         return exit_codes.USAGE
     finally:
-        progress_log.log.disabled = loss_log.log.disabled = False
         signals.restore()
 
 

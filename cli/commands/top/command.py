@@ -6,9 +6,11 @@ import sys
 import time
 from typing import Final
 
+from ....client.shared import progress_log
 from ... import exit_codes
 from ...connection import connect_client
 from ...errors import guard_import
+from ...log import silenced
 from ...options import add_endpoints, positive_duration
 from ...parser import Commands, Parser
 from .keyboard import cbreak_mode
@@ -54,7 +56,7 @@ def run(options: argparse.Namespace) -> int:
     with guard_import("top", "rich"):
         from rich.console import Console
     console = Console(highlight=False)
-    with connect_client(options, description="lessor top") as client:
+    with silenced(progress_log.log), connect_client(options, description="lessor top") as client:
         poller = ClusterPoller(client, options.endpoints)
         if options.once or not sys.stdout.isatty():
             result = poller.poll()
