@@ -4,11 +4,12 @@ import logging
 import os
 import signal
 import socket
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from queue import Empty, SimpleQueue
-from typing import Final
+from typing import Final, NoReturn
 
 from ...platforms.posix import HANGUP, TERMINATION_SIGNALS
 from .. import exit_codes
@@ -28,6 +29,8 @@ class StopSignal:
 
     def __init__(self) -> None:
         self._signum = 0
+        self._is_starting = False
+        self._abandoning = threading.Lock()
         self._received = SimpleQueue[signal.Signals]()  # unlike an Event, it cannot deadlock a signal handler
         signal.signal(signal.SIGTERM, self._handle)
         signal.signal(signal.SIGINT, self._handle)
@@ -39,18 +42,22 @@ class StopSignal:
         """End the process if this block is still running `START_GRACE_S` after a signal.
 
         Python runs no handler while the main thread is inside a database call, so a thread reads the wakeup socket.
+        The handler is needed too, because a custom store's event loop may replace that socket.
         """
-        (reader, writer), finished = socket.socketpair(), threading.Event()
+        if sys.platform != "win32":  # a child's signals must not pass for the node's
+            os.register_at_fork(after_in_child=lambda: self._is_starting and signal.set_wakeup_fd(-1))
+        reader, writer = socket.socketpair()
         with writer:
             writer.settimeout(0)
-            threading.Thread(target=_watch_start, args=(reader, finished), name="lessor-start", daemon=True).start()
+            threading.Thread(target=self._watch_start, args=(reader,), name="lessor-start", daemon=True).start()
             previous = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
+            self._is_starting = True
             try:
                 if self._signum:
-                    writer.send(bytes([self._signum]))
+                    self._start_grace_period(self._signum)
                 yield
             finally:
-                finished.set()
+                self._is_starting = False
                 signal.set_wakeup_fd(previous)
 
     def wait(self, *, on_poll: Callable[[], str], interval_s: float) -> str:
@@ -63,17 +70,35 @@ class StopSignal:
 
     def _handle(self, signum: int, _frame: object) -> None:
         if self._signum:
-            # Exit immediately on a second signal. This is safe because every acknowledged write is already on disk.
-            drain_output(FLUSH_TIMEOUT_S)
-            os._exit(exit_codes.SIGNALLED + signum)
+            _exit_immediately(exit_codes.SIGNALLED + signum)
         self._signum = signum
         self._received.put(signal.Signals(signum))
+        if self._is_starting:
+            self._start_grace_period(signum)
+
+    def _watch_start(self, reader: socket.socket) -> None:
+        was_signalled = False
+        with reader:
+            while received := reader.recv(1):
+                if (signum := received[0]) in TERMINATION_SIGNALS:
+                    if was_signalled:
+                        _exit_immediately(exit_codes.SIGNALLED + signum)
+                    was_signalled = True
+                    self._start_grace_period(signum)
+
+    def _start_grace_period(self, signum: int) -> None:
+        timer = threading.Timer(START_GRACE_S, self._abandon_start, (signum,))
+        timer.daemon = True
+        timer.start()
+
+    def _abandon_start(self, signum: int) -> None:
+        with self._abandoning:  # the handler and the thread may each have started a timer
+            if self._is_starting:
+                log.info("the node stopped on %s while it was starting", signal.Signals(signum).name)
+                _exit_immediately(exit_codes.OK)
 
 
-def _watch_start(reader: socket.socket, finished: threading.Event) -> None:
-    with reader:
-        while received := reader.recv(1):
-            if received[0] in TERMINATION_SIGNALS and not finished.wait(START_GRACE_S):
-                log.info("the node stopped on %s while it was starting", signal.Signals(received[0]).name)
-                drain_output(FLUSH_TIMEOUT_S)
-                os._exit(exit_codes.OK)  # as safe as a crash, and the node has acknowledged nothing yet
+def _exit_immediately(code: int) -> NoReturn:
+    """Skip the shutdown. This is as safe as a crash, because every acknowledged write is already on disk."""
+    drain_output(FLUSH_TIMEOUT_S)
+    os._exit(code)

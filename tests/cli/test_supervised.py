@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import subprocess
 import sys
 from contextlib import closing
@@ -36,6 +37,35 @@ def open_store(*_, **__):
     waiter.create_function("announce", 0, functools.partial(os.write, 2, b"opening\\n"))  # runs no Python code
     waiter.executescript("SELECT announce(); BEGIN EXCLUSIVE")
 """
+
+STORE_WITH_AN_EVENT_LOOP = """
+import asyncio, signal, sys
+
+async def connect():
+    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, print)  # takes over the wakeup descriptor
+    print("opening", file=sys.stderr)
+    await asyncio.Event().wait()
+
+def open_store(*_, **__):
+    asyncio.run(connect())
+"""
+
+SIGNALLED_CHILD = """
+def open_store(*_, original=open_store, **__):
+    import signal
+    if not os.fork():
+        signal.raise_signal(signal.SIGINT)
+        os._exit(0)
+    os.wait()
+    original()
+"""
+
+SLOW_STORES = {
+    "python": STORE_THAT_NEVER_OPENS,
+    "c": STORE_THAT_BLOCKS_IN_C,
+    "event loop": STORE_WITH_AN_EVENT_LOOP,
+    "signalled child": STORE_THAT_BLOCKS_IN_C + SIGNALLED_CHILD,
+}
 
 SIGNAL_AT_EACH_LINE_OF_THE_WAIT = """
 import itertools, signal, sys
@@ -106,17 +136,31 @@ def test_a_node_with_a_hung_role_does_not_report(health: Path, tmp_path: Path) -
         finish(node)
 
 
-@pytest.mark.deep
-@pytest.mark.parametrize("store", [STORE_THAT_NEVER_OPENS, STORE_THAT_BLOCKS_IN_C], ids=["python", "c"])
-def test_a_signal_ends_a_node_whose_start_takes_long(health: Path, tmp_path: Path, store: str) -> None:
-    (tmp_path / "slow.py").write_text(store)
-    options = ("--data", str(tmp_path / "data"), "--port", str(free_port()), "--store", "slow:open_store")
-    node = lessor_process("serve", *options, env=os.environ | {"PYTHONPATH": str(tmp_path)})
+def start_opening(store: str, folder: Path) -> "subprocess.Popen[str]":
+    (folder / "slow.py").write_text(store)
+    options = ("--data", str(folder / "data"), "--port", str(free_port()), "--store", "slow:open_store")
+    node = lessor_process("serve", *options, env=os.environ | {"PYTHONPATH": str(folder)})
     read_until(node, "opening")
+    return node
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("store", SLOW_STORES.values(), ids=SLOW_STORES)
+def test_a_signal_ends_a_node_whose_start_takes_long(health: Path, tmp_path: Path, store: str) -> None:
+    node = start_opening(store, tmp_path)
     node.terminate()
     result = finish(node, timeout=60)
-    assert (result.code, "stopped on SIGTERM while it was starting" in result.err) == (exit_codes.OK, True)
+    assert (result.code, result.err.count("stopped on SIGTERM while it was starting")) == (exit_codes.OK, 1)
     assert health.stat().st_mtime == 0
+
+
+@pytest.mark.deep
+def test_a_second_signal_ends_a_blocked_start_immediately(tmp_path: Path) -> None:
+    long_grace = "from lessor.cli.commands import serve_signals; serve_signals.START_GRACE_S = 600"
+    node = start_opening(STORE_THAT_BLOCKS_IN_C + long_grace, tmp_path)
+    node.send_signal(signal.SIGINT)
+    node.terminate()
+    assert finish(node, timeout=60).code - exit_codes.SIGNALLED in (signal.SIGINT, signal.SIGTERM)
 
 
 @pytest.mark.slow
