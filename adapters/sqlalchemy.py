@@ -439,7 +439,8 @@ class _LockedTransaction(Generic[L]):
             if was_released(lease):
                 raise LockMisused(
                     f"{format_name(lease.path)} was released before the commit; call lock_transaction without `with`, "
-                    "and let the transaction release the lease"
+                    "and let the transaction release the lease; to commit in an atexit handler, register it after "
+                    "importing lessor"
                 )
             lease.check()
         for fences in self.fences:
