@@ -7,8 +7,7 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from queue import Empty, SimpleQueue
+from contextlib import contextmanager
 from typing import Final, NoReturn
 
 from ...platforms.posix import HANGUP, TERMINATION_SIGNALS
@@ -31,7 +30,9 @@ class StopSignal:
         self._signum = 0
         self._is_starting = False
         self._abandoning = threading.Lock()
-        self._received = SimpleQueue[signal.Signals]()  # unlike an Event, it cannot deadlock a signal handler
+        # An Event can deadlock a signal handler, and Python 3.11's SimpleQueue can miss its timeout after a stall.
+        self._wakeup = threading.Lock()
+        self._wakeup.acquire()
         signal.signal(signal.SIGTERM, self._handle)
         signal.signal(signal.SIGINT, self._handle)
         if signal.getsignal(HANGUP) is not signal.SIG_IGN:  # respect nohup
@@ -62,17 +63,17 @@ class StopSignal:
 
     def wait(self, *, on_poll: Callable[[], str], interval_s: float) -> str:
         """Return the name of the first signal, or the first reason to stop that a periodic `on_poll` returns."""
-        while True:
-            with suppress(Empty):  # use a timeout, because a signal just before the wait would not wake it up
-                return self._received.get(timeout=interval_s).name
+        # Use a timeout, because a signal that arrives just before the wait starts would not wake it up.
+        while not self._wakeup.acquire(timeout=interval_s):
             if reason := on_poll():
                 return reason
+        return signal.Signals(self._signum).name
 
     def _handle(self, signum: int, _frame: object) -> None:
         if self._signum:
             _exit_immediately(exit_codes.SIGNALLED + signum)
         self._signum = signum
-        self._received.put(signal.Signals(signum))
+        self._wakeup.release()
         if self._is_starting:
             self._start_grace_period(signum)
 

@@ -67,6 +67,15 @@ SLOW_STORES = {
     "signalled child": STORE_THAT_BLOCKS_IN_C + SIGNALLED_CHILD,
 }
 
+STALL_DURING_THE_WAIT = """
+import signal, time
+from lessor.cli.commands.serve_signals import StopSignal
+
+signal.signal(signal.SIGALRM, lambda *_: time.sleep(0.3))
+signal.setitimer(signal.ITIMER_REAL, 0.05)
+print(StopSignal().wait(on_poll=lambda: "polled", interval_s=0.2))
+"""
+
 SIGNAL_AT_EACH_LINE_OF_THE_WAIT = """
 import itertools, signal, sys
 from lessor.cli.commands.serve_signals import StopSignal
@@ -167,6 +176,11 @@ def test_a_second_signal_ends_a_blocked_start_immediately(tmp_path: Path) -> Non
 def test_a_signal_stops_a_running_node_whenever_it_arrives() -> None:
     output = subprocess.check_output([sys.executable, "-c", SIGNAL_AT_EACH_LINE_OF_THE_WAIT], text=True, timeout=60)
     assert output == "SIGTERM\n" * 100
+
+
+@pytest.mark.slow
+def test_the_wait_for_a_signal_goes_on_polling_after_a_stall() -> None:
+    assert subprocess.check_output([sys.executable, "-c", STALL_DURING_THE_WAIT], text=True, timeout=60) == "polled\n"
 
 
 @pytest.mark.deep
