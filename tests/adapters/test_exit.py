@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from ..support.children import read_program
+from ..support.timeouts import EXTEND_CLOSE_TIMEOUTS
 from ..support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -14,7 +15,7 @@ pytestmark = pytest.mark.slow
 @pytest.mark.parametrize("action", ["commit", "leave"])
 @pytest.mark.parametrize("framework", ["django", "sqlalchemy"])
 def test_its_lock_is_released_only_after_the_exit_handlers(default_node, observer, framework, action):
-    program = read_program(__file__, "open_at_exit.py")
+    program = EXTEND_CLOSE_TIMEOUTS + read_program(__file__, "open_at_exit.py")
     command = [sys.executable, "-c", program, framework, action, default_node.endpoints, observer.namespace]
     assert subprocess.check_output(command, text=True, timeout=120) == f"held: True\n{action}\n"
     until(lambda: not observer.leases(), "the lock is released")

@@ -17,7 +17,6 @@ import pytest
 from lessor.core.limits import PORTS_PER_NODE
 from lessor.transport.ports import _reserve
 
-from ..support.docker import require_docker
 from ..support.sockets import is_free
 from ..support.waiting import until
 
@@ -41,7 +40,10 @@ def port_prefix() -> str:
 
 def compose_command() -> list[str]:
     """Return the compose command, or skip the test if Docker or Compose is unavailable."""
-    require_docker()
+    if not shutil.which("docker"):
+        pytest.skip("no `docker` command on this machine")
+    if run(["docker", "info"], check=False).returncode != 0:
+        pytest.skip("no Docker engine responds on this machine")
     for command in (["docker", "compose"], ["docker-compose"]):
         if shutil.which(command[0]) and run([*command, "version"], check=False).returncode == 0:
             return command

@@ -67,6 +67,29 @@ SLOW_STORES = {
     "signalled child": STORE_THAT_BLOCKS_IN_C + SIGNALLED_CHILD,
 }
 
+SIGNAL_OUTSIDE_THE_START = """
+import signal, sys, threading
+from lessor.cli.commands import serve_signals
+
+def signal_at(moment):
+    if sys.argv[1] == moment:
+        signal.raise_signal(signal.SIGTERM)
+
+def wait_for_grace_period():
+    for thread in threading.enumerate():
+        if isinstance(thread, threading.Timer):
+            thread.join()
+
+serve_signals.START_GRACE_S = 0
+stop_signal = serve_signals.StopSignal()
+signal_at("before")
+with stop_signal.abandoning_slow_start():
+    wait_for_grace_period()
+signal_at("after")
+wait_for_grace_period()
+print("shut down in order")
+"""
+
 STALL_DURING_THE_WAIT = """
 import signal, time
 from lessor.cli.commands.serve_signals import StopSignal
@@ -170,6 +193,13 @@ def test_a_second_signal_ends_a_blocked_start_immediately(tmp_path: Path) -> Non
     node.send_signal(signal.SIGINT)
     node.terminate()
     assert finish(node, timeout=60).code - exit_codes.SIGNALLED in (signal.SIGINT, signal.SIGTERM)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("moment", "expected"), [("before", ""), ("after", "shut down in order\n")])
+def test_the_grace_period_limits_the_start_but_not_the_shutdown(moment: str, expected: str) -> None:
+    command = [sys.executable, "-c", SIGNAL_OUTSIDE_THE_START, moment]
+    assert subprocess.check_output(command, text=True, timeout=60) == expected
 
 
 @pytest.mark.slow

@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from ..support.children import default_signal_handling
-from ..support.docker import require_docker
 from ..support.project import MACOS, ROOT, name_of
 from ..support.tiers import mostly_slow
 
@@ -102,7 +101,8 @@ def start(library, directory):
 def image():
     if sys.platform != "linux":
         pytest.skip("the containers use this environment's packages, which must be built for Linux")
-    require_docker()
+    if not shutil.which("docker") or not docker("info", check=False):
+        pytest.skip("no Docker engine responds on this machine")
     if not docker("image", "inspect", IMAGE, check=False) and not docker("pull", IMAGE, check=False):
         pytest.skip(f"cannot pull {IMAGE}")
 

@@ -6,8 +6,8 @@ import re
 _WAITS = re.compile(
     r"""^(?:
     (?:[-\d]+T[:.\d]+Z\ warning\ +)?waiting\ for\ the\ lock\ service\ at\ .+\ for\ [1-9]\d*\ s:\ .+;\ still\ trying
-    | lessor\ (?:lock|hold):\ waiting\ for\ .+:\ .+
-    | lessor\ (?:lock|hold):\ acquired\ .+\ after\ .+\ with\ token\ \d+
+    | lessor\ (?:lock|hold):\ waiting\ for\ '.+':\ .+
+    | lessor\ (?:lock|hold):\ acquired\ '.+'\ after\ .+\ with\ token\ \d+
     | lessor\ (?:init|backup|break|member\ [\w-]+):\ waiting:\ .+
     )\n""",
     re.MULTILINE | re.VERBOSE,

@@ -226,7 +226,7 @@ def test_a_client_that_was_made_before_configure_is_warned_about(url, node, monk
         pass
     deliberate = lessor.connect(namespace="default"), lessor.connect(url)
     lessor.configure(namespace="first")
-    assert not messages_without_progress(caplog), (closed, deliberate)
+    assert not caplog.text, (closed, deliberate)
     lessor.configure(node.endpoints, "default")
     with lessor.connect():
         lessor.configure(namespace="second")

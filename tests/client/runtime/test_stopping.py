@@ -13,7 +13,6 @@ import pytest
 
 import lessor
 
-from ...support.docker import require_docker
 from ...support.privileges import unprivileged_node
 from ...support.tiers import mostly_slow
 from ...support.waiting import until
@@ -93,7 +92,6 @@ def test_a_keeper_ends_its_parent_unless_it_handles_sigterm(endpoint, setup, sta
 @contextmanager
 def container(program, endpoint, action=""):
     """Run a program as PID 1. Yield the container's name and the process that reports its exit status."""
-    require_docker()
     name, packages = f"lessor-test-{uuid.uuid4().hex}", sysconfig.get_path("platlib")
     command = ["docker", "run", "--rm", "--name", name, "--network", "host", "--cap-drop", "all"]
     command += ["-v", f"{ROOT}:/lessor:ro", "-v", f"{packages}:/packages:ro", "-e", "PYTHONPATH=/lessor/src:/packages"]
