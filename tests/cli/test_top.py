@@ -106,6 +106,11 @@ def test_top_shows_each_loss_once_and_newest_first(
     assert snapshot.rate > 0
 
 
+def test_top_does_not_claim_that_an_unreachable_service_has_no_leases(run):
+    result = run("top", "--once", "--endpoints", DEAD_ENDPOINT)
+    assert (result.code, result.out.split().count("unknown")) == (exit_codes.FAILED, 3)
+
+
 # --- live ------------------------------------------------------------------------------------------------------------
 
 

@@ -77,6 +77,11 @@ def _render_nodes(cluster: ClusterStatus) -> "Table":
     return _build_table("NODE ENDPOINT ROLE SESSIONS> APPLIED> VERSION", rows)
 
 
+def _if_known(result: PollResult, text: str) -> str:
+    """Until a poll has succeeded, an empty list says nothing about the service."""
+    return "unknown" if result.overview is None else text
+
+
 def _render_holders(result: PollResult, limit: int | None) -> "Table":
     leases = result.overview.oldest[:limit] if result.overview else ()
     rows = [
@@ -89,7 +94,9 @@ def _render_holders(result: PollResult, limit: int | None) -> "Table":
         ]
         for lease in leases
     ]
-    return _build_table("OLDEST_HOLDERS HOLDER TOKEN> HELD> EXPIRES>", rows, placeholder="no leases held")
+    return _build_table(
+        "OLDEST_HOLDERS HOLDER TOKEN> HELD> EXPIRES>", rows, placeholder=_if_known(result, "no leases held")
+    )
 
 
 def _render_queues(result: PollResult, limit: int | None) -> "Table":
@@ -98,7 +105,7 @@ def _render_queues(result: PollResult, limit: int | None) -> "Table":
         [_format_name(queue.namespace, queue.path), str(queue.waiting), format_duration(queue.longest)]
         for queue in queues
     ]
-    return _build_table("LONGEST_QUEUES WAITING> LONGEST>", rows, placeholder="no waiters")
+    return _build_table("LONGEST_QUEUES WAITING> LONGEST>", rows, placeholder=_if_known(result, "no waiters"))
 
 
 def _render_losses(result: PollResult, limit: int | None) -> "Table":
@@ -106,7 +113,7 @@ def _render_losses(result: PollResult, limit: int | None) -> "Table":
         [_format_name(loss.namespace, loss.path), printable(loss.holder), _format_time(loss), _format_cause(loss)]
         for loss in result.losses[:limit]
     ]
-    return _build_table("RECENT_LOSSES HOLDER TIME REASON", rows, placeholder="no recent losses")
+    return _build_table("RECENT_LOSSES HOLDER TIME REASON", rows, placeholder=_if_known(result, "no recent losses"))
 
 
 def _format_name(namespace: str, path: Path) -> str:
