@@ -47,7 +47,7 @@ class Worker:
     """A well-behaved client that acquires and releases in a loop and counts the pairs."""
 
     def __init__(self, endpoint: str) -> None:
-        self.client = lessor.connect(endpoint, request_timeout=60, session_timeout=60)
+        self.client = lessor.connect(endpoint, session_timeout=60)
         self.pairs = 0
         self.error: BaseException | None = None
         self._running = threading.Event()

@@ -166,7 +166,7 @@ def test_options_reach_the_node(members: Members) -> None:
     node = members.start_alone(cluster_name="shop", strict_namespaces=True, bind=HOST, http_port=0)
     node.wait_ready(timedelta(seconds=SOON_S))
     assert fetch_status(node.endpoints).cluster == "shop"
-    with lessor.connect(node.endpoints, "x", request_timeout=SOON_S) as client, pytest.raises(lessor.NoSuchNamespace):
+    with lessor.connect(node.endpoints, "x") as client, pytest.raises(lessor.NoSuchNamespace):
         client.acquire("x")
     until(lambda: get(f"{node.http_url}/readyz")[0] == 200, "/readyz to succeed")
     assert b"lessor_" in get(f"{node.http_url}/metrics")[1]
@@ -178,9 +178,9 @@ def test_options_reach_the_node(members: Members) -> None:
 def test_members_with_keys_accept_only_known_clients(members: Members, tmp_path: Path) -> None:
     key = make_keys(tmp_path / "keys", members.cluster)
     endpoints = members.start_all(keys=tmp_path / "keys")[1].endpoints
-    with lessor.connect(endpoints, key=str(key), request_timeout=SOON_S) as client:
+    with lessor.connect(endpoints, key=str(key)) as client:
         assert client.acquire("x").held
-    with lessor.connect(endpoints, key="", request_timeout=SOON_S) as unauthorized, pytest.raises(lessor.KeyRefused):
+    with lessor.connect(endpoints, key="") as unauthorized, pytest.raises(lessor.KeyRefused):
         unauthorized.try_acquire("x")
 
 
@@ -437,7 +437,7 @@ def test_operator_commands_on_a_mixed_cluster(members: Members, capfd: pytest.Ca
     until(lambda: "waiting_for_init" in [condition.name for condition in first.conditions], "the diagnosis")
     run("init")
     first.wait_ready(SOON_S)
-    client = members.stack.enter_context(lessor.connect(first.endpoints, request_timeout=SOON_S))
+    client = members.stack.enter_context(lessor.connect(first.endpoints))
     token = client.acquire("kept", ttl=600, detached=True).token
     run("status")
     run("doctor")
@@ -479,7 +479,7 @@ with lessor.embedded(sys.argv[1], node_id=1, cluster=sys.argv[2]) as node:
     libc = ctypes.PyDLL(None)  # calls through PyDLL keep the GIL
     libc.write(1, b"holding\\n", 8)
     libc.read(0, ctypes.create_string_buffer(1), 1)
-    with lessor.connect(node.endpoints, request_timeout=60) as client:
+    with lessor.connect(node.endpoints) as client:
         print(client.describe("job")[0].token, node.failure, flush=True)
     sys.stdin.read()
 """
@@ -500,7 +500,7 @@ def test_a_leader_whose_application_holds_the_gil_is_replaced_and_catches_up(
             application.stdin.write(b"\n")
             assert application.stdout.readline() == b"holding\n"
             until(lambda: fetch_status(members.cluster[2]).leader in (2, 3), "another node to lead")
-            with lessor.connect(members.endpoints, request_timeout=SOON_S) as client:
+            with lessor.connect(members.endpoints) as client:
                 token = client.acquire("job", ttl=600, detached=True).token
             applied = fetch_status(members.cluster[2]).applied_upto
             application.stdin.write(b"\n")
@@ -521,7 +521,7 @@ def test_a_node_serves_requests_beside_cpu_bound_code(members: Members) -> None:
     spinner = threading.Thread(target=spin)
     spinner.start()
     try:
-        with lessor.connect(node.endpoints, request_timeout=SOON_S) as client:
+        with lessor.connect(node.endpoints) as client:
             assert client.acquire("job").held
     finally:
         done.set()

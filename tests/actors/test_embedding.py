@@ -1,7 +1,6 @@
 """An embedded node in a host program that forks or runs its own actors."""
 
 import fcntl
-import os
 import subprocess
 import sys
 import textwrap
@@ -18,8 +17,8 @@ from lessor.core.effects import Role
 from lessor.transport.ingress.inspection import close_ports, iter_connections
 
 from ..support.children import ALLOW_FORK, read_program
+from ..support.patience import python_path
 from ..support.platforms import needs_linux
-from ..support.progress import without_progress
 from ..support.project import ROOT
 from ..support.sockets import HOST, free_port
 from ..support.tiers import mostly_slow
@@ -34,7 +33,7 @@ def run(program: str, *arguments: str) -> str:
         timeout=90,
         check=False,
     )
-    assert (result.returncode, without_progress(result.stderr)) == (0, "")
+    assert (result.returncode, result.stderr) == (0, "")
     return result.stdout.strip()
 
 
@@ -247,6 +246,6 @@ def test_node_leaves_the_programs_sockets_alone(platform: str, monkeypatch: pyte
     """After `setdefaulttimeout`, merely wrapping a descriptor in a socket object makes it non-blocking."""
     if platform == "macos":
         monkeypatch.setenv("LOOPBACK_ALIAS", "127.0.0.2")
-        monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests/cli/macos"), prepend=os.pathsep)
+        monkeypatch.setenv("PYTHONPATH", python_path(ROOT / "tests/cli/macos"))
     program = read_program(__file__, "host_sockets.py")
     assert run(program) == "0 True True True True False"

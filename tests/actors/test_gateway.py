@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-import lessor
 from lessor.actors.base import Supervisor
 from lessor.actors.gateway import GatewayShell
 from lessor.core import limits
@@ -18,16 +17,14 @@ from lessor.core.wire.results import ClaimPage
 from lessor.transport.packets import VERSION, encode_packet
 from lessor.transport.sockets import Context, bind_router
 
-from ..support.sockets import RawClient, RawPeer, counter, fetch_status, free_endpoints, make_context, zmtp_frame
+from ..support.sockets import RawClient, RawPeer, counter, free_endpoints, make_context, zmtp_frame
 from ..support.waiting import until
 from .node_links import make_links
 
 
 @pytest.fixture(scope="module")
-def endpoint() -> Iterator[str]:
-    with lessor.embedded() as node:
-        until(lambda: fetch_status(node.endpoints).leader, "the node to lead")
-        yield node.endpoints
+def endpoint(node) -> str:
+    return node.endpoints
 
 
 @pytest.fixture

@@ -27,6 +27,7 @@ from lessor.transport.security.keys import make_key, read_client_credentials
 from lessor.transport.sockets import close_monitor, connect_monitored_dealer, send
 
 from ..support.keyed import Keyed, context_with, keyed
+from ..support.nodes import running_node
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
@@ -150,7 +151,7 @@ def test_error_reports_a_service_key_mismatch(single: Keyed, tmp_path: Path) -> 
 
 
 def test_error_reports_a_node_without_keys(single: Keyed) -> None:
-    with lessor.embedded() as plain:
+    with running_node() as plain:
         with (
             lessor.connect(plain.endpoints, key=single.key("alice"), request_timeout=300) as client,
             pytest.raises(lessor.KeyRefused, match="does not use keys; connect without one"),
@@ -162,7 +163,7 @@ def test_error_reports_a_node_without_keys(single: Keyed) -> None:
 
 def test_a_key_is_found_in_the_environment(single: Keyed, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_KEY", str(single.key("bob")))
-    with lessor.connect(single.connect_to, request_timeout=60) as client:
+    with lessor.connect(single.connect_to) as client:
         assert client.leases() == []
 
 
@@ -275,7 +276,7 @@ def test_status_works_during_a_rotation(single: Keyed, rotating_key: Path) -> No
 
 def test_a_backup_works_during_a_rotation(single: Keyed, rotating_key: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_KEY", str(rotating_key))
-    with lessor.connect(single.connect_to, request_timeout=60) as client:
+    with lessor.connect(single.connect_to) as client:
         assert list(fetch_state(client, [single.endpoints[1]], 60))
 
 

@@ -17,6 +17,7 @@ from lessor.core.paxos.copy_progress import NOT_COPYING
 from lessor.core.state.machine import StateMachine
 from lessor.storage.lease_tables import LeaseTables
 
+from ..support.nodes import running_node
 from ..support.timeouts import TEST_CLOSE_TIMEOUT_S
 
 
@@ -59,11 +60,11 @@ def test_large_change_is_saved_in_slices_and_survives_a_restart(
 
     monkeypatch.setattr(LeaseTables, "save", spy_save)
     monkeypatch.setattr(LeaseTables, "save_partial", spy_save_some)
-    with lessor.embedded(tmp_path / "data") as node, lessor.connect(node.endpoints) as client:
+    with running_node(tmp_path / "data") as node, lessor.connect(node.endpoints) as client:
         token = client.acquire("kept", ttl=600, detached=True).token
         with lessor.connect(node.endpoints) as other:
             for number in range(20):
                 other.acquire(f"name {number}")
         assert complete.wait(TEST_CLOSE_TIMEOUT_S), "its end changes all of its claims at once"
-    with lessor.embedded(tmp_path / "data") as node, lessor.connect(node.endpoints) as client:
+    with running_node(tmp_path / "data") as node, lessor.connect(node.endpoints) as client:
         assert [view.token for view in client.leases()] == [token]

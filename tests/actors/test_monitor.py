@@ -120,7 +120,7 @@ def test_every_metric_changes_with_use(ready_node: tuple[Node, Monitor], monkeyp
         return [name for name, total in totals.items() if not total]
 
     assert {"lessor_losses_total", "lessor_wait_seconds_count", "lessor_waiting"} <= set(zero_metrics())
-    with lessor.connect(node.endpoints, request_timeout=60) as client, lessor.connect(node.endpoints) as other:
+    with lessor.connect(node.endpoints) as client, lessor.connect(node.endpoints) as other:
         client.acquire("short", ttl=0.1, detached=True, auto_renew=False)
         client.once("y", keep="1h")(lambda: None)()
         held = client.acquire("x", ttl=60)

@@ -101,7 +101,7 @@ def test_a_node_may_be_stopped_repeatedly_and_by_several_threads(nodes: ClusterF
 def test_a_lease_survives_a_restart_of_the_only_node(nodes: ClusterFactory) -> None:
     cluster = nodes(1)
     node = cluster.start()
-    with lessor.connect(node.endpoints, request_timeout=20) as client:
+    with lessor.connect(node.endpoints) as client:
         held = client.acquire("job", ttl=60, detached=True)
         cluster.stop()
         cluster.start()
@@ -289,7 +289,7 @@ def test_three_nodes_can_lose_any_one_of_them_without_losing_a_lease(nodes: Clus
     cluster = nodes(3)
     cluster.start()
     tokens = [lock_once(cluster.connect_to)]
-    with lessor.connect(cluster.connect_to, request_timeout=20) as client:
+    with lessor.connect(cluster.connect_to) as client:
         held = client.acquire("kept", ttl=60)
         for _ in range(2):
             leader = cluster.leader()
@@ -415,10 +415,10 @@ def test_secure_embedded_service_accepts_only_its_key_across_restarts(tmp_path: 
     for _ in range(2):
         with lessor.embedded(tmp_path / "data", secure=True) as node:
             keys.append(Path(node.key).read_bytes())
-            with lessor.connect(node.endpoints, key=node.key, request_timeout=60) as client, client.lock("x"):
+            with lessor.connect(node.endpoints, key=node.key) as client, client.lock("x"):
                 pass
             with (
-                lessor.connect(node.endpoints, key="", request_timeout=60) as unauthorized,
+                lessor.connect(node.endpoints, key="") as unauthorized,
                 pytest.raises(lessor.KeyRefused, match="accepts only clients with a key"),
             ):
                 unauthorized.try_acquire("x")
@@ -436,7 +436,7 @@ def test_two_embedded_services_can_run_at_the_same_time(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_large_lease_list_is_returned_in_full(nodes: ClusterFactory) -> None:  # P10: in pages that fit into a packet
     node = nodes(1).start()
-    with lessor.connect(node.endpoints, request_timeout=60) as client:
+    with lessor.connect(node.endpoints) as client:
         names = [f"job-{number}" for number in range(40)]
         for name in names:
             client.acquire(name, ttl=60, data=bytes(limits.DATA_BYTES_MAX))

@@ -35,7 +35,7 @@ def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Keyed]:
 @pytest.fixture
 def operator(single: Keyed) -> Iterator[lessor.Client]:
     """An operator whose key is in the nodes' key directory."""
-    with lessor.connect(single.connect_to, key=single.key("alice"), request_timeout=60) as client:
+    with lessor.connect(single.connect_to, key=single.key("alice")) as client:
         yield client
 
 
@@ -57,7 +57,7 @@ def test_a_key_without_rights_reads_and_changes_nothing(
     before = single.counted("requests_not_allowed")
     single.nodes[1].counters._warned_at.clear()  # another test may have caused the same line just before
     with (
-        lessor.connect(single.connect_to, key=register_key(single, operator, "eve"), request_timeout=60) as eve,
+        lessor.connect(single.connect_to, key=register_key(single, operator, "eve")) as eve,
         operator.lock("job") as lease,
     ):
         attempts = {
@@ -91,7 +91,7 @@ def test_leader_transfer_and_backup_require_the_operate_right(
     refused = transfer_leadership(single.endpoints[1], 0, 60)
     assert "may not operate the cluster" in refused.error
     assert query_status([single.endpoints[1]], 60).healthy
-    with lessor.connect(single.connect_to, request_timeout=60) as hal:
+    with lessor.connect(single.connect_to) as hal:
         with pytest.raises(lessor.NotAllowed, match="may not operate the cluster"):
             list(fetch_state(hal, [single.endpoints[1]], 60))
         operator.allow_key("hal", right="operate")
@@ -102,7 +102,7 @@ def test_leader_transfer_and_backup_require_the_operate_right(
 
 def test_client_holds_and_sees_only_paths_covered_by_its_right(single: Keyed, operator: lessor.Client) -> None:
     key = register_key(single, operator, "bob", "hold", under="nightly")
-    with lessor.connect(single.connect_to, key=key, request_timeout=60) as bob, operator.lock("other"):
+    with lessor.connect(single.connect_to, key=key) as bob, operator.lock("other"):
         with bob.lock(("nightly", "eu"), ttl=30) as lease:
             lease.renew()
             assert [view.path for view in bob.leases()] == [("nightly", "eu")]
@@ -127,7 +127,7 @@ def test_events_and_the_log_say_who_broke_a_lease(
 
 def test_revoking_a_right_or_a_key_takes_effect_immediately(single: Keyed, operator: lessor.Client) -> None:
     key = register_key(single, operator, "carl", "hold")
-    with lessor.connect(single.connect_to, key=key, request_timeout=60) as carl:
+    with lessor.connect(single.connect_to, key=key) as carl:
         carl.acquire("mine", timeout=0).release()
         assert operator.revoke_key("carl", right="hold", namespace="default")
         with pytest.raises(lessor.NotAllowed):
@@ -137,6 +137,7 @@ def test_revoking_a_right_or_a_key_takes_effect_immediately(single: Keyed, opera
             carl.leases()
 
 
+@pytest.mark.progress_messages
 def test_a_waiter_and_a_watch_outlast_a_restart_and_log_a_rejected_key(
     single: Keyed, operator: lessor.Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -144,7 +145,7 @@ def test_a_waiter_and_a_watch_outlast_a_restart_and_log_a_rejected_key(
     public, blocker = key.with_suffix(".pub").read_text().split()[0], operator.acquire("queue", 600)
     with (
         ThreadPoolExecutor() as pool,
-        lessor.connect(single.connect_to, key=key, request_timeout=60) as wes,
+        lessor.connect(single.connect_to, key=key) as wes,
         wes.watch("queue") as watch,
     ):
         wait = pool.submit(wes.acquire, "queue")
@@ -176,12 +177,12 @@ def test_commands_that_can_see_nothing_say_so(
 def test_client_over_quota_is_refused_while_others_are_served(single: Keyed, operator: lessor.Client) -> None:
     key = register_key(single, operator, "finn", "hold")
     assert operator.allow_key("finn", sessions=1, claims=2)
-    with lessor.connect(single.connect_to, key=key, request_timeout=60) as finn:
+    with lessor.connect(single.connect_to, key=key) as finn:
         held = [finn.acquire(name, timeout=0) for name in ("q1", "q2")]
         with pytest.raises(lessor.ServiceBusy, match=r"'finn'.* claims .* 2"):
             finn.acquire("q3", timeout=0)
         with (
-            lessor.connect(single.connect_to, key=key, request_timeout=60) as second,
+            lessor.connect(single.connect_to, key=key) as second,
             pytest.raises(lessor.ServiceBusy, match=r"'finn'.* sessions .* 1"),
         ):
             second.acquire("q3", timeout=0)
@@ -201,7 +202,7 @@ def test_a_byte_quota_is_set_by_the_client_or_the_command(
 ) -> None:
     key = register_key(single, operator, "kim", "hold")
     assert operator.allow_key("kim", bytes=10_000)
-    with lessor.connect(single.connect_to, key=key, request_timeout=60) as kim:
+    with lessor.connect(single.connect_to, key=key) as kim:
         held = [kim.acquire("b1", timeout=0, data=bytes(6_000))]
         with pytest.raises(lessor.ServiceBusy, match="'kim'"):
             kim.acquire("b2", timeout=0, data=bytes(6_000))
@@ -294,7 +295,7 @@ def test_rate_limit_throttles_only_the_offending_client(
     monkeypatch.setenv("LESSOR_KEY", str(single.key("alice")))
     key = register_key(single, operator, "gil", "hold")
     assert operator.allow_key("gil", requests=4)
-    with lessor.connect(single.connect_to, key=key, request_timeout=60) as gil:
+    with lessor.connect(single.connect_to, key=key) as gil:
         before = busy_count(single)
 
         def is_throttled() -> bool:  # on a stalled machine, any fixed number of requests may stay within the quota
@@ -387,7 +388,7 @@ def test_stray_message_does_not_leak_another_readers_subscription(single: Keyed,
 @pytest.mark.deep
 def test_rights_survive_restarts_and_reach_every_node(tmp_path: Path) -> None:
     with keyed(tmp_path, 3) as cluster:
-        with lessor.connect(cluster.connect_to, key=cluster.key("alice"), request_timeout=60) as operator:
+        with lessor.connect(cluster.connect_to, key=cluster.key("alice")) as operator:
             key = register_key(cluster, operator, "bob", "hold")
         for node in cluster.endpoints:
             cluster.stop(node)

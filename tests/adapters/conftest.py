@@ -20,19 +20,13 @@ with pytest.MonkeyPatch.context() as patched:
     importlib.import_module("lessor.adapters.tooz")
 
 
-@pytest.fixture(scope="module")
-def default_node():
-    with lessor.embedded() as node:
-        yield node
-
-
 @pytest.fixture
-def observer(default_node, monkeypatch):
+def observer(node, monkeypatch):
     """Point the default client at a new namespace, and return another client of it."""
     monkeypatch.setattr(settings, "_configured", None)
     namespace = uuid.uuid4().hex
-    lessor.configure(default_node.endpoints, namespace, session_timeout=600, request_timeout=60)
-    with lessor.connect(default_node.endpoints, namespace, request_timeout=60) as client:
+    lessor.configure(node.endpoints, namespace, session_timeout=600)
+    with lessor.connect(node.endpoints, namespace) as client:
         yield client
         remove_django_databases()
     client_ref._pool.clear()

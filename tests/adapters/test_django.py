@@ -239,9 +239,9 @@ def test_prune_fences_keeps_the_newest_rows(database, alias):
     assert connections[alias].get_autocommit()
 
 
-def test_settings_configure_the_default_client(alias, default_node):
+def test_settings_configure_the_default_client(alias, node):
     with (
-        override_settings(LESSOR={"ENDPOINTS": default_node.endpoints, "NAMESPACE": "shop"}),
+        override_settings(LESSOR={"ENDPOINTS": node.endpoints, "NAMESPACE": "shop"}),
         lessor.lock("x") as lease,
     ):
         assert lease.namespace == "shop"
@@ -251,8 +251,8 @@ def test_settings_configure_the_default_client(alias, default_node):
 
 
 @pytest.mark.parametrize("in_variable", [False, True])
-def test_a_namespace_setting_must_agree_with_the_url(alias, default_node, monkeypatch, in_variable):
-    url = default_node.endpoints.replace("tcp:", "lessor:") + "/shop"
+def test_a_namespace_setting_must_agree_with_the_url(alias, node, monkeypatch, in_variable):
+    url = node.endpoints.replace("tcp:", "lessor:") + "/shop"
     monkeypatch.setenv("LESSOR_ENDPOINTS", url if in_variable else "")
     options = {} if in_variable else {"ENDPOINTS": url}
     with override_settings(LESSOR=options), lessor.lock("x") as lease:
@@ -462,9 +462,9 @@ def run_program(name, folder, *arguments):
 
 @on_postgresql
 @pytest.mark.parametrize("variant", ["psycopg", "psycopg2", "cachalot"])
-def test_it_is_right_or_says_why_not_wherever_select_for_update_is(database, default_node, tmp_path, variant):
+def test_it_is_right_or_says_why_not_wherever_select_for_update_is(database, node, tmp_path, variant):
     server = {"HOST": database.socket, "NAME": database.name, "USER": postgres.USER}
-    done = run_program("django_setups.py", tmp_path, json.dumps([server, default_node.endpoints, variant]))
+    done = run_program("django_setups.py", tmp_path, json.dumps([server, node.endpoints, variant]))
     assert json.loads(done.stdout) == {  # with select_for_update, with a locked transaction, and with neither
         "plain": ["right", "right", "lost"],
         "atomic requests": ["right", "right", "lost"],

@@ -12,7 +12,6 @@ import lessor
 from lessor.fencing import GuardBusy, NoTransaction, StaleSnapshot, StaleToken
 
 from ..support import databases
-from ..support.progress import messages_without_progress
 from ..support.tiers import database_tier, mostly_slow
 from ..support.waiting import until
 from .stacks import Django, SqlAlchemy, is_installed, make_engine, open_stack
@@ -178,7 +177,7 @@ def test_ordinary_transactions_cause_no_warning(transaction, database, caplog):
         warnings += [
             line for line in log.read_bytes()[start:].splitlines() if b"WARNING:" in line or b"NOTICE:" in line
         ]
-    warnings += messages_without_progress(caplog, logging.WARNING)
+    warnings += [text for _, level, text in caplog.record_tuples if level >= logging.WARNING]
     assert (warnings, database.balance()) == ([], 7)
 
 

@@ -9,27 +9,27 @@ import pytest
 
 @pytest.mark.slow
 @pytest.mark.parametrize("framework", ["django", "sqlalchemy"])
-def test_a_greenlet_cannot_join_the_transaction_of_another(default_node, framework):  # P3
+def test_a_greenlet_cannot_join_the_transaction_of_another(node, framework):  # P3
     pytest.importorskip("gevent")
     command = [
         sys.executable,
         Path(__file__).parent / "programs/shared_by_greenlets.py",
         framework,
-        default_node.endpoints,
+        node.endpoints,
     ]
     done = subprocess.run(command, capture_output=True, text=True, timeout=200, check=False)
     assert done.stdout.split() == ["refused"] * 3 + ["entered"] * 3, done.stderr
 
 
 @pytest.mark.slow
-def test_patched_threads_can_hand_a_session_over(default_node):
+def test_patched_threads_can_hand_a_session_over(node):
     pytest.importorskip("gevent")
     program = f"""
 from gevent import monkey; monkey.patch_all()
 from concurrent.futures import ThreadPoolExecutor
 import lessor, sqlalchemy.orm
 from lessor.adapters.sqlalchemy import fence_table, lock_transaction
-lessor.configure({default_node.endpoints!r}, request_timeout=60)
+lessor.configure({node.endpoints!r})
 with sqlalchemy.orm.Session(sqlalchemy.create_engine("sqlite://")) as session, ThreadPoolExecutor(1) as pool:
     fence_table(sqlalchemy.MetaData()).create(session.connection())
     pool.submit(lock_transaction, session, "a").result()

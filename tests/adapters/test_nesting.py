@@ -14,6 +14,7 @@ import lessor
 from lessor.adapters.sqlalchemy import fence_table, lock_transaction
 from lessor.client.shared import task_leases
 
+from ..support.nodes import running_node
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
@@ -70,9 +71,9 @@ async def hold_async(client, kind, path, body):
 
 
 @pytest.fixture(params=["blocking", "asyncio"])
-def api(request, default_node, observer):
+def api(request, node, observer):
     """Return a function that calls a body under a lock, and one that waits for its result."""
-    arguments = (default_node.endpoints, observer.namespace)
+    arguments = (node.endpoints, observer.namespace)
     if request.param == "blocking":
         with lessor.connect(*arguments) as client:
             yield (lambda *rest: hold(client, *rest)), (lambda result: result)
@@ -175,11 +176,11 @@ def test_a_thread_may_wait_for_the_transaction_of_its_previous_request(observer,
         assert waiter.result().held
 
 
-def test_the_same_name_elsewhere_is_another_lock(default_node, observer):
+def test_the_same_name_elsewhere_is_another_lock(node, observer):
     with (
-        lessor.embedded() as node,
-        lessor.connect(node.endpoints, observer.namespace) as other_cluster,
-        lessor.connect(default_node.endpoints, "other") as other_namespace,
+        running_node() as other_node,
+        lessor.connect(other_node.endpoints, observer.namespace) as other_cluster,
+        lessor.connect(node.endpoints, "other") as other_namespace,
     ):
         for _ in range(2):  # before and after the clients have learned their clusters' identities
             with lessor.lock("x"), other_cluster.lock("x"), other_namespace.lock("x") as lease:

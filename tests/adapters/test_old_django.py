@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-import lessor
+from ..support.nodes import running_node
+from ..support.patience import python_path
 
 
 @pytest.mark.slow
@@ -19,10 +20,10 @@ def test_plain_locks_work_and_locked_transactions_say_why_they_do_not(version: s
     if not folder.is_dir():
         pytest.skip(f"Django {version} is not installed; run `make old-django`")
     program = Path(__file__).with_name("programs") / "django_plain_locks.py"
-    with lessor.embedded() as node:
+    with running_node() as node:
         done = subprocess.run(
             [sys.executable, program, node.endpoints],
-            env=os.environ | {"PYTHONPATH": str(folder)},
+            env=os.environ | {"PYTHONPATH": python_path(folder)},
             capture_output=True,
             text=True,
             timeout=120,

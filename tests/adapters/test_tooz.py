@@ -23,6 +23,7 @@ from lessor.transport.packets import decode_packet
 from ..docs.manual import example
 from ..support.children import read_program
 from ..support.names import UNICODE_NAME
+from ..support.nodes import running_node
 from ..support.project import ROOT
 from ..support.timeouts import escalating_timeouts, extended_close_timeouts
 from ..support.waiting import until
@@ -41,12 +42,6 @@ def acquire_briefly(lock: Any) -> bool:
         with suppress(coordination.ToozConnectionError):
             return bool(lock.acquire(timeout=timeout))
     return bool(lock.acquire(timeout=longest))
-
-
-@pytest.fixture(scope="module")
-def node() -> Iterator[Embedded]:
-    with lessor.embedded() as embedded:
-        yield embedded
 
 
 @pytest.fixture
@@ -176,7 +171,7 @@ def test_one_heartbeat_renews_groups_and_leaderships_in_one_packet(
 
 @pytest.mark.deep
 def test_a_coordinator_can_be_stopped_without_the_service() -> None:
-    with lessor.embedded() as stopped_node:
+    with running_node() as stopped_node:
         for timeout in escalating_timeouts(0.5):
             coordinator = coordination.get_coordinator(f"{tooz_url(stopped_node.endpoints)}?timeout={timeout}", b"one")
             with suppress(coordination.ToozConnectionError):  # the machine stalled for longer than the timeout

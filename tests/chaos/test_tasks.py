@@ -11,13 +11,14 @@ from lessor.testing.chaos.history import Acquire, Recorder, Release, read_histor
 from lessor.testing.chaos.store import FencedStore
 from lessor.testing.chaos.workload import Worker, probe_availability, share_cached_lock, use_cached_lock
 
+from ..support.nodes import running_node
 from ..support.waiting import until
 
 
 def test_a_client_that_stalled_until_the_end_still_requests_a_lease(tmp_path: Path) -> None:
     """Otherwise the liveness check would blame the service for not granting this client a lease after healing."""
     file = tmp_path / "client.jsonl"
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client, closing(Recorder(file)) as recorder:
+    with running_node() as node, lessor.connect(node.endpoints) as client, closing(Recorder(file)) as recorder:
         worker = Worker(
             ProcessConfig("client-1", [node.endpoints], "default", "run", 1, str(tmp_path), 0), client, recorder
         )
@@ -34,7 +35,7 @@ def test_blocks_that_share_a_cached_lease_are_recorded_as_one_grant(tmp_path: Pa
 
     file = tmp_path / "client.jsonl"
     FencedStore(tmp_path).close()
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client, closing(Recorder(file)) as recorder:
+    with running_node() as node, lessor.connect(node.endpoints) as client, closing(Recorder(file)) as recorder:
         config = ProcessConfig("client-1", [node.endpoints], "default", "run", 1, str(tmp_path), 0)
         worker = Worker(config, client, recorder)
         with ThreadPoolExecutor() as pool:

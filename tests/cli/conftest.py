@@ -2,16 +2,14 @@
 
 import uuid
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 import lessor
-from lessor.client.ops.status import query_status
 
+from ..support.nodes import running_node
 from ..support.sockets import free_port
-from ..support.waiting import until
 from .commands import Run, run_main
 
 
@@ -25,24 +23,6 @@ def _fixed_width(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "100")
 
 
-@contextmanager
-def _running_node() -> Iterator[str]:
-    with lessor.embedded() as node:
-
-        def is_ready() -> bool:  # the status lags behind the log entry that assigns the cluster ID
-            status = query_status([node.endpoints])
-            return status.healthy and status.responses[0].identity != 0
-
-        until(is_ready, "the node leads, and reports its cluster's identity")
-        yield node.endpoints
-
-
-@pytest.fixture(scope="module")
-def _shared_node() -> Iterator[str]:
-    with _running_node() as endpoint:
-        yield endpoint
-
-
 @pytest.fixture
 def service(request: pytest.FixtureRequest) -> Iterator[str]:
     """The endpoint of an in-process service, on which leaked leases cannot block other tests.
@@ -50,11 +30,11 @@ def service(request: pytest.FixtureRequest) -> Iterator[str]:
     Each test gets its own node. With the mark `shared_node`, it gets a URL with its own namespace instead.
     """
     if request.node.get_closest_marker("shared_node") and not request.node.get_closest_marker("own_node"):
-        url = request.getfixturevalue("_shared_node").replace("tcp:", "lessor:")
+        url = request.getfixturevalue("node").endpoints.replace("tcp:", "lessor:")
         yield f"{url}/test-{uuid.uuid4().hex[:8]}"
     else:
-        with _running_node() as endpoint:
-            yield endpoint
+        with running_node() as node:
+            yield node.endpoints
 
 
 @pytest.fixture

@@ -24,6 +24,7 @@ from lessor.storage.failures import StorageFailed
 from lessor.testing import Cluster
 
 from ..support.keyed import keyed
+from ..support.nodes import running_node
 from ..support.sockets import free_endpoints
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
@@ -64,7 +65,7 @@ def test_restored_cluster_keeps_its_state_and_issues_higher_tokens(
     assert result.code == exit_codes.OK, result.err
     assert result.json["directories"] == {"1": str(tmp_path / "new" / "node1")}
     assert result.json["tokens_above"] > later + limits.RESTORE_COUNTER_GAP // 2
-    with lessor.embedded(tmp_path / "new" / "node1") as node, lessor.connect(node.endpoints) as new:
+    with running_node(tmp_path / "new" / "node1") as node, lessor.connect(node.endpoints) as new:
         assert new.acquire("never seen before", timeout=60).token > result.json["tokens_above"]
         assert new.try_acquire("nightly") is None, "its lease in the backup lasts 30 s"
         assert [semaphore.name for semaphore in new.semaphores()] == ["workers"]
@@ -77,7 +78,7 @@ def test_a_restored_cluster_grants_nothing_until_the_longest_lease_is_over(
     backup: Path, restore: Callable[..., Any], tmp_path: Path
 ) -> None:
     assert restore(backup, "--longest-lease", "1h").code == exit_codes.OK
-    with lessor.embedded(tmp_path / "new" / "node1") as node, lessor.connect(node.endpoints) as new:
+    with running_node(tmp_path / "new" / "node1") as node, lessor.connect(node.endpoints) as new:
         assert new.try_acquire("never seen before") is None, "leases of the old cluster may still be held"
 
 
@@ -92,7 +93,7 @@ def test_three_nodes_start_from_a_backup_of_another_cluster(backup: Path, run: R
     with ExitStack() as nodes:
         for node in endpoints:
             nodes.enter_context(Node(NodeConfig(node, endpoints, tmp_path / f"node{node}"))).start()
-        with lessor.connect(list(endpoints.values()), request_timeout=60) as new:
+        with lessor.connect(list(endpoints.values())) as new:
             assert new.acquire("free").held
             until(
                 lambda: len({status.applied_upto for status in query_status(list(endpoints.values())).responses}) == 1,
@@ -243,7 +244,7 @@ def test_no_file_is_written_if_the_service_is_unavailable(run: Run, tmp_path: Pa
 @pytest.mark.deep
 def test_backup_restarts_when_its_source_node_dies(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", 100)
-    with Cluster(3) as cluster, cluster.client(request_timeout=60) as client:
+    with Cluster(3) as cluster, cluster.client() as client:
         client.create_semaphore("workers", 4, data=b"x" * 1_000)
         chunks = fetch_state(client, cluster.endpoints.split(","), 2.0)
         first = next(chunks)
@@ -261,7 +262,7 @@ def test_a_restore_lists_the_keys_that_it_brings_back(
 ) -> None:
     with keyed(tmp_path, 1) as cluster:
         monkeypatch.setenv("LESSOR_KEY", str(cluster.key("alice")))
-        with lessor.connect(cluster.connect_to, request_timeout=60) as operator:
+        with lessor.connect(cluster.connect_to) as operator:
             operator.allow_key("eve", "e" * 64, right="hold", namespace="reports", claims=5)
         assert run("backup", str(tmp_path / "x"), "--endpoints", cluster.connect_to).code == exit_codes.OK
         listing = run("keys", "list", "--endpoints", cluster.connect_to, "--json").json["keys"]

@@ -28,6 +28,7 @@ from lessor.storage.stopped_node import read_stopped_node
 from ..storage.stores import MemoryStore, postgres_url
 from ..support import postgres
 from ..support.directories import snapshot_directory
+from ..support.nodes import running_node
 from ..support.sockets import free_endpoints
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
@@ -76,7 +77,7 @@ def test_restored_files_next_to_a_stale_log_are_refused(save: Save, tmp_path: Pa
 
 
 def write_register(endpoints: str) -> int:
-    with lessor.connect(endpoints, request_timeout=60) as client, client.lock("config") as lease:
+    with lessor.connect(endpoints) as client, client.lock("config") as lease:
         lease.write(b"precious")
         return lease.token
 
@@ -88,7 +89,7 @@ def read_registers(file: Path) -> list[bytes]:
 @pytest.fixture(scope="module")
 def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
     data = tmp_path_factory.mktemp("original") / "1"
-    with lessor.embedded(data) as node:
+    with running_node(data) as node:
         write_register(node.endpoints)
     return data
 
@@ -116,7 +117,7 @@ def test_the_survivor_of_three_nodes_becomes_a_new_cluster(save: Save, file: Pat
     assert "recent writes may be missing" in result.err
     into = ("--into", str(tmp_path / "new"), "--longest-lease", "0")
     assert run("restore", str(file), "--cluster", "1=tcp://127.0.0.1:1", *into).code == exit_codes.OK
-    with lessor.embedded(tmp_path / "new" / "node1") as new, lessor.connect(new.endpoints) as client:
+    with running_node(tmp_path / "new" / "node1") as new, lessor.connect(new.endpoints) as client:
         register = client.read_register("config")
         assert register is not None
         assert register.data == b"precious"
@@ -154,7 +155,7 @@ def test_commits_that_a_crash_left_in_the_write_ahead_log_are_saved(save: Save, 
 
 
 def test_a_running_node_is_refused(run: Run, data: Path, file: Path) -> None:
-    with lessor.embedded(data) as node:
+    with running_node(data) as node:
         result = run("backup", str(file), "--from-data", str(data))
         assert result.code == exit_codes.FAILED
         assert f"is in use by process {os.getpid()}; stop that node first" in result.err

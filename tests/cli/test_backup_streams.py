@@ -16,7 +16,6 @@ from lessor.cli import exit_codes
 from lessor.cli.commands.backup.archive import BackupHeader, read_backup, read_stream, stream_backup
 from lessor.core.wire.requests import BackupChunk
 
-from ..support.progress import without_progress
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, run_process
 
 pytestmark = pytest.mark.shared_node
@@ -42,7 +41,7 @@ def terminal() -> Iterator[int]:
 def test_a_backup_is_piped_into_a_restore(service: str, tmp_path: Path) -> None:
     backup = lessor_process("backup", "--json", "-", "--endpoints", service, cwd=tmp_path)
     restored = run_process("restore", "-", *RESTORE_ARGS, "--into", "new", "--json", stdin=backup.stdout, cwd=tmp_path)
-    report = json.loads(without_progress(finish(backup).err))
+    report = json.loads(finish(backup).err)
     assert report == {"file": "-", **restored.json["backup"]}
     assert [path.name for path in tmp_path.iterdir()] == ["new"]
 

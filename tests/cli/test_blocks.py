@@ -19,6 +19,7 @@ from lessor.client.sync.recipes import markers
 from lessor.client.sync.recipes.markers import Start, make_marker_data, mark_start
 from lessor.core.wire import versions
 
+from ..support.nodes import running_node
 from ..support.waiting import until
 from .commands import CliResult, Run
 
@@ -28,7 +29,6 @@ Restore = Callable[..., CliResult]
 @pytest.fixture
 def cli(service: str, run: Run, monkeypatch: pytest.MonkeyPatch) -> Run:
     monkeypatch.setenv("LESSOR_ENDPOINTS", service)
-    monkeypatch.setenv("LESSOR_REQUEST_TIMEOUT", "60")
     return run
 
 
@@ -193,7 +193,7 @@ def test_the_holds_and_the_pause_after_a_restore_can_be_ended(
     [(level, text)] = diagnose(cli)
     assert (level, "'long' in namespace 'default'" in text) == ("warning", True)
     assert "restored from a backup" in try_lock(cli, "long", "--min-hold", "1h", "-q", "-E", "0").err
-    with lessor.connect(endpoint, request_timeout=60) as new:
+    with lessor.connect(endpoint) as new:
         ended = cli("break", "long", "--unblock", "--reason", "r", "--yes")
         assert (ended.code, new.try_acquire("long")) == (exit_codes.OK, None)
         follow_hint(cli, ended.err)
@@ -210,7 +210,7 @@ def test_a_restored_marker_holds_off_its_job_until_it_is_broken(
     assert "The longest lease in the backup lasts 1m00s, on 'x'" in restore().err
     restore("--longest-lease", "0")
     assert any("1 job that --min-hold may hold off: 'job.started'" in text for _, text in diagnose(cli))
-    with lessor.connect(endpoint, request_timeout=60) as new:
+    with lessor.connect(endpoint) as new:
         assert not start_job(new, 60)
         follow_hint(cli, cli("show", "job").err)
         assert start_job(new, 60)
@@ -218,12 +218,12 @@ def test_a_restored_marker_holds_off_its_job_until_it_is_broken(
 
 @pytest.mark.deep
 def test_a_restore_does_not_extend_min_hold(cli: Run, restore: Restore, endpoint: str, tmp_path: Path) -> None:
-    with lessor.embedded(tmp_path / "old") as node, lessor.connect(node.endpoints, request_timeout=60) as old:
+    with running_node(tmp_path / "old") as node, lessor.connect(node.endpoints) as old:
         assert start_job(old, 8)
     due = time.monotonic() + 8.5
     assert cli("backup", str(tmp_path / "backup"), "--from-data", str(tmp_path / "old")).code == exit_codes.OK
     until(lambda: time.monotonic() > due, "the interval to pass")
     restore("--longest-lease", "0")
     assert "holds off" not in cli("show", "job").err
-    with lessor.connect(endpoint, request_timeout=60) as new:
+    with lessor.connect(endpoint) as new:
         assert [start_job(new, 3600) for _ in range(2)] == [True, False]

@@ -55,7 +55,7 @@ class Deployment:
 
     def bootstrap(self, size: int = 3) -> None:
         self.start(*range(1, size + 1), size=size, joins=True)
-        assert self.command("init", "--request-timeout", "60").code == exit_codes.OK
+        assert self.command("init").code == exit_codes.OK
 
     def stop(self, *nodes: int) -> None:
         for number in nodes:
@@ -155,6 +155,7 @@ def test_a_failed_command_gives_recovery_advice_once(deployment: Deployment, tmp
     assert result.err.count("--from-data") == 1
 
 
+@pytest.mark.progress_messages
 @pytest.mark.slow
 def test_a_joining_node_reports_its_install_and_a_disk_that_hangs_in_it(
     deployment: Deployment, monkeypatch: pytest.MonkeyPatch
@@ -210,7 +211,7 @@ def test_a_removed_node_and_then_a_lost_majority(deployment: Deployment) -> None
     deployment.bootstrap()
     leader = until(lambda: query_status(deployment.endpoints).leader, "a leader")
     removed, other = (node for node in deployment.running if node != leader)
-    assert deployment.command("member", "remove", str(removed), "--request-timeout", "60").code == exit_codes.OK
+    assert deployment.command("member", "remove", str(removed)).code == exit_codes.OK
     deployment.expect_condition(removed, "removed", f"node {removed} is no longer a member", ready=False)
     deployment.stop(removed, other)
     deployment.expect_condition(leader, "no_majority", "`lessor backup FILE --from-data DIR`", ready=False)
@@ -276,7 +277,7 @@ def test_a_store_that_hangs(deployment: Deployment, monkeypatch: pytest.MonkeyPa
 
     monkeypatch.setattr(Journal, "commit", hanging)
     try:
-        with lessor.connect(",".join(deployment.endpoints), request_timeout=60) as client:
+        with lessor.connect(",".join(deployment.endpoints)) as client:
             client.acquire("x").release()
         deployment.expect_condition(
             3, "role_unresponsive", "the disk or database holding its journal is hung", ready=False
@@ -293,7 +294,7 @@ def test_a_reader_that_lets_the_write_ahead_log_grow(deployment: Deployment, mon
     path = deployment.root / "node1" / "leases.db"
     with (
         closing(sqlite3.connect(path)) as reader,
-        lessor.connect(deployment.addresses[1], request_timeout=60) as client,
+        lessor.connect(deployment.addresses[1]) as client,
     ):
         reader.execute("BEGIN")
         reader.execute("SELECT count(*) FROM claims").fetchall()
@@ -330,8 +331,8 @@ def test_resource_shortage(
     monkeypatch.setattr(f"lessor.core.{setting}", value)
     deployment.start(1, size=1)
     with (
-        lessor.connect(deployment.addresses[1], request_timeout=60) as first,
-        lessor.connect(deployment.addresses[1], request_timeout=60) as second,
+        lessor.connect(deployment.addresses[1]) as first,
+        lessor.connect(deployment.addresses[1]) as second,
     ):
         first.ping()
         second.ping()

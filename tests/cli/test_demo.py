@@ -20,7 +20,6 @@ from lessor.cli.commands.demo.command import Summary
 from lessor.cli.commands.demo.ledger import Audit, Ledger, LedgerReader, Record, audit_ledger
 from lessor.cli.commands.demo.narrator import Narrator
 
-from ..support.progress import without_progress
 from ..support.waiting import until
 from .commands import Run, find_processes, finish, lessor_process
 
@@ -207,7 +206,7 @@ def test_the_demo_keeps_every_promise_and_removes_its_files(tmp_path: Path) -> N
     assert done.json["acquisitions"] > 0
     assert (done.json["overlaps"], done.json["tokens_increasing"], done.json["lease_survived"]) == (0, True, True)
     assert done.json["outage_ms"] > 0
-    assert without_progress(done.err) == ""
+    assert done.err == ""
     assert list(tmp_path.iterdir()) == []
     assert find_processes(str(tmp_path)) == []
 
@@ -258,7 +257,7 @@ def test_the_web_demo_serves_a_workload_until_ctrl_c(tmp_path: Path) -> None:
     until(has_every_kind_of_claim, "the workload is running")
     process.send_signal(signal.SIGINT)
     done = finish(process)
-    assert (done.code, without_progress(done.err)) == (exit_codes.OK, "")
+    assert (done.code, done.err) == (exit_codes.OK, "")
     assert list(tmp_path.iterdir()) == []
     assert find_processes(str(tmp_path)) == []
 

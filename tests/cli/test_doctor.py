@@ -25,6 +25,7 @@ from lessor.core.wire.requests import Condition, Counter, MemberStatus, StatusRe
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.ports import ReservedPorts
 
+from ..support.nodes import running_node
 from ..support.platforms import require_linux
 from ..support.waiting import until
 from .commands import CliResult, Run
@@ -453,7 +454,7 @@ def test_a_mismatch_in_strict_namespaces_is_a_fault() -> None:
 @pytest.mark.parametrize("strict", [False, True])
 @pytest.mark.slow
 def test_a_node_reports_whether_its_namespaces_are_strict(*, strict: bool) -> None:
-    with lessor.embedded(strict_namespaces=strict) as node:
+    with running_node(strict_namespaces=strict) as node:
         (response,) = query_status([node.endpoints], 60).responses
     assert response.counter("strict_namespaces", -1) == strict
 

@@ -27,7 +27,7 @@ def start_nodes(stack, endpoints, root, release=current):
 
 
 def connect(endpoints):
-    return lessor.connect(list(endpoints.values()), request_timeout=60)
+    return lessor.connect(list(endpoints.values()))
 
 
 def stop_cluster(endpoints, root, request, release=current, version=versions.LATEST):

@@ -10,7 +10,6 @@ import lessor
 from lessor.cli import exit_codes
 
 from ..support.platforms import needs_linux
-from ..support.progress import without_progress
 from ..support.tiers import mostly_slow
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until, run_process
 
@@ -35,7 +34,7 @@ def test_hold_prints_its_token_and_releases_on_a_signal(
     assert line.endswith(", extended by each renewal\n")
     process.send_signal(signum)
     result = finish(process)
-    assert (result.code, result.out, without_progress(result.err)) == (exit_codes.OK, "released 'x'\n", "")
+    assert (result.code, result.out, result.err) == (exit_codes.OK, "released 'x'\n", "")
     assert client.describe("x") == []
 
 
@@ -61,7 +60,7 @@ def test_hold_reports_a_lost_lease(service: str, client: lessor.Client) -> None:
     result = finish(process)
     assert result.code == exit_codes.LEASE_LOST
     expected = "lessor hold: the lease on 'x' was lost: an operator broke it: host h7 is gone\n"
-    assert without_progress(result.err) == expected
+    assert result.err == expected
     assert (result.json["kind"], result.json["why"]) == ("lost", "an operator broke it: host h7 is gone")
 
 
@@ -82,6 +81,7 @@ def test_hold_releases_if_its_output_cannot_be_written(service: str, client: les
     assert client.describe("x") == []
 
 
+@pytest.mark.progress_messages
 @pytest.mark.deep
 def test_hold_waits_its_turn_and_a_signal_ends_the_wait(service: str, client: lessor.Client) -> None:
     with client.lock("x") as lease:

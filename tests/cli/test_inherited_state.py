@@ -14,7 +14,6 @@ from lessor.cli import exit_codes
 from lessor.cli.process import decode_argument, encode_for_environment
 
 from ..support.platforms import needs_linux
-from ..support.progress import without_progress
 from .commands import CliResult, finish, lessor_process, read_until, run_process
 
 ASCII = {"LC_ALL": "C", "PYTHONCOERCECLOCALE": "0", "PYTHONUTF8": "0"}
@@ -161,7 +160,7 @@ def test_names_are_the_same_in_an_ascii_locale(service: str, client: lessor.Clie
     plain = os.environ | ASCII | {"LESSOR_ENDPOINTS": service}
     with client.lock("Grüße") as lease:
         listing = run_process("ls", env=plain)
-        assert (listing.code, without_progress(listing.err)) == (0, "")
+        assert (listing.code, listing.err) == (0, "")
         assert r"Gr\xfc\xdfe" in listing.out
         assert run_process("ls", "--json", env=plain).json["leases"][0]["name"] == "Grüße"
         assert run_process("show", "Grüße", "--json", env=plain).json["token"] == lease.token

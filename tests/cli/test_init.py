@@ -18,6 +18,7 @@ from lessor.core.effects import Role
 from lessor.core.errors import ForeignDatabase
 from lessor.core.wire.requests import ChangeKind, ChangeMember
 
+from ..support.nodes import running_node
 from ..support.sockets import free_endpoints
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
@@ -55,7 +56,7 @@ class Deployment:
         return self._run(*args, "--endpoints", self.endpoints, "--request-timeout", str(timeout))
 
     def token(self):
-        with lessor.connect(self.endpoints, request_timeout=60) as client, client.lock("x") as lease:
+        with lessor.connect(self.endpoints) as client, client.lock("x") as lease:
             return lease.token
 
     def grow(self):
@@ -144,7 +145,7 @@ def test_another_cluster_with_a_wrong_address_does_not_stop_an_established_one(d
     with ExitStack() as stack:
         for node in elsewhere:
             stack.enter_context(Node(NodeConfig(node, elsewhere, tmp_path / f"other{node}", joins=True)).start())
-        assert deployment._run("init", "--endpoints", elsewhere[1], "--request-timeout", "60").code == exit_codes.OK
+        assert deployment._run("init", "--endpoints", elsewhere[1]).code == exit_codes.OK
     with Node(NodeConfig(1, elsewhere | {2: deployment.addresses[2]}, tmp_path / "other1")).start():
         until(lambda: deployment.nodes[2].counters.counts["called_a_stranger"], "the other cluster has called")
     assert deployment.nodes[2].failure is None
@@ -153,7 +154,7 @@ def test_another_cluster_with_a_wrong_address_does_not_stop_an_established_one(d
 
 @pytest.mark.deep
 def test_empty_nodes_stop_when_a_restored_node_contacts_them(deployment, tmp_path):
-    with lessor.embedded() as old:
+    with running_node() as old:
         assert deployment._run("backup", str(tmp_path / "b"), "--endpoints", old.endpoints).code == exit_codes.OK
     members = ",".join(f"{node}={endpoint}" for node, endpoint in deployment.addresses.items())
     restore = ("restore", str(tmp_path / "b"), "--cluster", members, "--into", str(tmp_path / "new"))
@@ -210,7 +211,7 @@ def test_an_empty_node_is_no_follower_and_no_spare(deployment, run, caplog, monk
     assert deployment.run("init").code == exit_codes.OK
     assert deployment.run("member", "can-stop", "1").out == "node 1 can be stopped\n"
     assert [text for text in ("member replace", "new data directory") if text in caplog.text] == []
-    one = run("status", "--endpoints", deployment.addresses[1], "--request-timeout", "60").out
+    one = run("status", "--endpoints", deployment.addresses[1]).out
     assert f"node 3 at {deployment.addresses[3]} is also a member" in one
     assert f"node 1 listens on {deployment.addresses[1].removeprefix('tcp://')}" in one
 

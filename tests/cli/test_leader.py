@@ -31,7 +31,7 @@ def transfer(cluster: Cluster, run: Run, *args: str, endpoints: str = "") -> tup
     Retries if a stall on the machine caused an unrelated election.
     """
     nodes = cluster.endpoints.split(",")
-    target_args = ("--endpoints", endpoints or cluster.endpoints, "--request-timeout", "60")
+    target_args = ("--endpoints", endpoints or cluster.endpoints)
 
     def try_transfer() -> tuple[int, CliResult] | None:
         before = leading_ballot(nodes)
@@ -44,7 +44,7 @@ def transfer(cluster: Cluster, run: Run, *args: str, endpoints: str = "") -> tup
 
 
 def test_leadership_moves_to_the_named_node_and_leases_are_kept(cluster: Cluster, run: Run) -> None:
-    with cluster.client(request_timeout=60) as client, client.lock("nightly", ttl=60) as lease:
+    with cluster.client() as client, client.lock("nightly", ttl=60) as lease:
         for _ in range(3):
             before, result = transfer(cluster, run, "--to", "{next}", "--json")
             # on a busy machine the third node may be elected instead

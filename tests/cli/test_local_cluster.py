@@ -66,10 +66,10 @@ def test_a_secure_cluster_brings_a_key_and_gives_the_old_one_back(
     with LocalCluster(1, tmp_path, secure=True) as cluster:
         cluster.start()
         cluster.wait_for_leader()
-        with lessor.connect(cluster.endpoints, request_timeout=60) as client:
+        with lessor.connect(cluster.endpoints) as client:
             assert client.leases() == []
         with (
-            lessor.connect(cluster.endpoints, key="", request_timeout=60) as nobody,
+            lessor.connect(cluster.endpoints, key="") as nobody,
             pytest.raises(lessor.KeyRefused),
         ):
             nobody.leases()

@@ -19,9 +19,9 @@ from lessor.cli.commands.lock.signals import ReceivedSignal
 from lessor.client import clock
 from lessor.client.resources import read, units
 
+from ..support.nodes import running_node
 from ..support.platforms import require_linux
 from ..support.processes import has_process_exited
-from ..support.progress import without_progress
 from ..support.sockets import free_port
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
@@ -87,7 +87,7 @@ def test_the_command_gets_the_standard_streams_and_its_token(service: str, clien
     line, name, namespace, token = result.out.split()
     assert (line, name, namespace) == ("input", "x", "default")
     assert int(token) > before.token
-    assert (without_progress(result.err), result.code) == ("oops\n", 3)
+    assert (result.err, result.code) == ("oops\n", 3)
 
 
 def test_any_tells_the_command_which_names_it_got(service: str, client: lessor.Client) -> None:
@@ -256,6 +256,7 @@ def test_lock_reports_who_holds_a_name_that_is_not_free(service: str, client: le
     assert not ran.exists()
 
 
+@pytest.mark.progress_messages
 @pytest.mark.deep
 def test_lock_reports_the_holder_while_waiting(service: str, client: lessor.Client) -> None:
     lease = client.acquire("x")
@@ -267,6 +268,7 @@ def test_lock_reports_the_holder_while_waiting(service: str, client: lessor.Clie
     assert "acquired 'x' after" in result.err
 
 
+@pytest.mark.progress_messages
 @pytest.mark.deep
 def test_lock_waits_for_a_service_that_is_down(tmp_path: Path) -> None:
     port = free_port()
@@ -297,6 +299,7 @@ class EndlessWait:
         return None if len(self.waits) <= self.times else ReceivedSignal(signal.SIGTERM, from_terminal=False)
 
 
+@pytest.mark.progress_messages
 @pytest.mark.parametrize("quiet", [False, True])
 def test_progress_messages_back_off(monkeypatch: pytest.MonkeyPatch, *, quiet: bool) -> None:
     reports: list[threading.Thread] = []
@@ -469,7 +472,7 @@ def test_the_command_ends_when_lessor_is_killed(service: str, client: lessor.Cli
 def test_a_lost_lease_stops_the_command_and_its_child_processes(tmp_path: Path) -> None:
     """P8: they get SIGTERM before the lease ends and SIGKILL when it ends, even outside the process group."""
     pid_file = tmp_path / "pid"
-    with lessor.embedded(tmp_path / "data") as node:
+    with running_node(tmp_path / "data") as node:
         arguments = lock(node.endpoints, "x", "--ttl", "7", "--grace", "3500ms")
         process = lessor_process(*arguments, sys.executable, "-c", STUBBORN, str(pid_file))
         command, other = map(int, wait_for_file(pid_file).split())
@@ -486,7 +489,7 @@ def test_a_lost_lease_stops_the_command_and_its_child_processes(tmp_path: Path) 
 
 @pytest.mark.deep
 def test_a_command_that_stops_on_sigterm_is_not_killed(tmp_path: Path) -> None:
-    with lessor.embedded(tmp_path / "data") as node:
+    with running_node(tmp_path / "data") as node:
         process = lessor_process(*lock(node.endpoints, "x", "--ttl", "7", "--grace", "3500ms"), *GO)
         assert process.stdout is not None
         assert process.stdout.readline() == "go\n"

@@ -19,7 +19,6 @@ from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase
 from lessor.transport.ports import AddressInUse
 
 from ..support.platforms import needs_linux
-from ..support.progress import without_progress
 from ..support.tiers import mostly_slow
 from .commands import DEAD_ENDPOINT, UNKNOWN_HOST, Run, finish, lessor_process, read_until, run_process
 
@@ -121,7 +120,7 @@ def test_a_closed_output_pipe_ends_the_command_quietly(service: str) -> None:
     os.close(read_end)
     result = finish(lessor_process("ls", "--json", "--endpoints", service, stdout=write_end))
     os.close(write_end)
-    assert (result.code, without_progress(result.err)) == (exit_codes.BROKEN_PIPE, "")
+    assert (result.code, result.err) == (exit_codes.BROKEN_PIPE, "")
 
 
 @pytest.mark.deep
@@ -135,7 +134,7 @@ def test_unwritable_output_gives_one_line_and_exit_code_74(command: str, redirec
             ["/bin/sh", "-c", line, sys.executable], env=environment, stderr=subprocess.PIPE, text=True, check=False
         )
     assert result.returncode == exit_codes.OUTPUT_ERROR
-    errors = without_progress(result.stderr)
+    errors = result.stderr
     assert errors.startswith("lessor: cannot write to stdout: ")
     assert errors.count("\n") == 1
 

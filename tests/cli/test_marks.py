@@ -184,10 +184,10 @@ def test_doctor_warns_before_each_quota_and_clearing_is_audited(
         as_team = ("--namespace", "shop", "--key", str(key), "--json")
         assert run("ls", *as_team).json["mark_count"] == 9
         assert run("show", "api.started", *as_team).json["mark"] is None
-        assert "quotas of keys were not checked" in run("doctor", "--key", str(key), "--request-timeout", "60").out
+        assert "quotas of keys were not checked" in run("doctor", "--key", str(key)).out
         token = run("ls", "--marks", *as_team).json["marks"][0]["token"]
         monkeypatch.setenv("LESSOR_KEY", str(cluster.key("alice")))  # --key has replaced it
-        report = run("doctor", "--request-timeout", "60").out
+        report = run("doctor").out
         for text in (
             "key 'team' uses 9 of its 10 claims and marks (9 permits of rate limits)",
             "namespace 'shop' uses 9 of its 11 claims and marks (9 permits of rate limits)",
@@ -249,14 +249,14 @@ def test_a_local_node_exits_despite_marks_and_their_time_passes_without_it(run: 
     node = lessor_process("local", "serve", str(path), "--idle-timeout", "2")
     try:
         until(lambda: LocalDirectory(path).is_running() or node.poll() is not None, "the node starts")
-        with lessor.connect(f"local:{path}", request_timeout=60) as client:
+        with lessor.connect(f"local:{path}") as client:
             do_once(client, "long")
             do_once(client, "short", keep="5s")
             use_permit(client, 1, per="5s")
             ends_at = time.monotonic() + 5.5
         assert finish(node).code == 0
         until(lambda: time.monotonic() > ends_at, "the short marks have run out")
-        with lessor.connect(f"local:{path}", request_timeout=60) as client:
+        with lessor.connect(f"local:{path}") as client:
             use_permit(client, 1)
             assert do_once(client, "short")
             assert not do_once(client, "long")

@@ -21,7 +21,6 @@ from lessor.transport.security.keys import make_key
 
 from ..support.elections import leading_ballot
 from ..support.keyed import Keyed
-from ..support.progress import without_progress
 from ..support.sockets import free_endpoints
 from ..support.tiers import mostly_slow
 from ..support.upgrades import wait_for_upgrade
@@ -82,7 +81,7 @@ class Members:
             self.nodes.popitem()[1].stop()
 
     def status(self) -> str:
-        return self._run("status", "--endpoints", ",".join(self.endpoints.values()), "--request-timeout", "60").out
+        return self._run("status", "--endpoints", ",".join(self.endpoints.values())).out
 
 
 @pytest.fixture
@@ -116,7 +115,7 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Member
     members.nodes.pop(node).stop()
     members.nodes[node] = members.start_node(node, "new", joins=True)
     assert f"node {node} is waiting for `lessor member replace {node}`" in members.status()
-    with lessor.connect(members.endpoints[node % 3 + 1], request_timeout=60) as client:
+    with lessor.connect(members.endpoints[node % 3 + 1]) as client:
         lease = client.acquire("x", ttl=60)
         assert members.run("replace", str(node), "--json").json["epoch"] == 1
         assert lease.release()
@@ -187,7 +186,7 @@ def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixt
     until(lambda: missing in members.run("add", "4", endpoint, timeout=0.2).err, "the command to give up on node 4")
     members.nodes[4] = members.start_node(4, endpoint=endpoint, joins=True)
     added = members.run("add", "4", endpoint)
-    assert (added.code, without_progress(added.err)) == (exit_codes.OK, "lessor member add: added node 4\n")
+    assert (added.code, added.err) == (exit_codes.OK, "lessor member add: added node 4\n")
     assert members.run("list").out == added.out
     assert added.out.split()[-2:] == ["4", endpoint]
     if elected:
@@ -249,7 +248,7 @@ def test_cluster_recovers_after_all_addresses_change_and_stores_the_new_ones(
     members.endpoints = {1: old[2], 2: old[1], 3: free_endpoints(1)[1]}  # two have even swapped
     members.nodes = {member: members.start_node(member, "new" if member == node else "") for member in old}
     for endpoint in members.endpoints.values():
-        with lessor.connect(endpoint, request_timeout=60) as client:
+        with lessor.connect(endpoint) as client:
             assert client.acquire("x", ttl=60, timeout=60).release()
     assert f"run `lessor member update 3 {members.endpoints[3]}`" in caplog.text
     for member, endpoint in members.endpoints.items():
@@ -267,7 +266,7 @@ def test_a_node_is_not_admitted_while_it_cannot_reach_the_address_that_would_be_
     """As in a container, the founder's own --cluster has an address that nobody else can reach."""
     real, wrong, new = free_endpoints(3).values()
     founder = NodeConfig(1, {1: wrong}, tmp_path / "1", bind_port=parse(real)[1])
-    target_args = ("--endpoints", real, "--request-timeout", "60")
+    target_args = ("--endpoints", real)
     with Node(NodeConfig(2, {1: real, 2: new}, tmp_path / "2", joins=True)).start():
         with Node(founder).start():
             refused = run("member", "add", "2", new, *target_args)
@@ -330,7 +329,7 @@ def test_with_keys_the_others_must_know_the_key_of_a_new_node(
 ) -> None:
     cluster = Keyed(tmp_path, 3)
     monkeypatch.setenv("LESSOR_KEY", str(cluster.key("alice")))
-    target_args = ("--endpoints", cluster.connect_to, "--request-timeout", "60")
+    target_args = ("--endpoints", cluster.connect_to)
     own_keys = tmp_path / "keys of node 4"
     shutil.copytree(cluster.keys, own_keys)
     make_key(own_keys, "node-4")

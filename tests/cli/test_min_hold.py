@@ -13,7 +13,7 @@ import lessor
 from lessor.cli import exit_codes
 from lessor.cli.commands.lock import acquire
 
-from ..support.progress import without_progress
+from ..support.nodes import running_node
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run, finish, lessor_process, run_process
 
@@ -49,7 +49,7 @@ def test_a_short_job_is_not_repeated_by_a_host_that_starts_late(service: str, cl
     assert run_process(*job(service, "backup", "-E", "0")) == CliResult(0, "", "")
     late = run(*job(service, "backup", "--no-quiet"))
     assert (late.code, late.out) == (exit_codes.NOT_ACQUIRED, "")
-    assert without_progress(late.err).startswith("lessor lock: skipped 'backup': early started it ")
+    assert late.err.startswith("lessor lock: skipped 'backup': early started it ")
 
 
 @pytest.mark.deep
@@ -217,10 +217,10 @@ def test_the_help_states_the_longest_hold(run: Run) -> None:
 @pytest.mark.deep
 def test_an_outage_does_not_extend_the_hold(tmp_path: Path) -> None:
     """The node is down until the interval has passed, so the marker is left with most of its TTL."""
-    with lessor.embedded(tmp_path) as node:
+    with running_node(tmp_path) as node:
         assert run_process(*job(node.endpoints, "backup", "--min-hold", "8s")) == RAN
     overdue_at = time.monotonic() + 8.5
     until(lambda: time.monotonic() > overdue_at, "the interval to pass")
-    with lessor.embedded(tmp_path) as node:
+    with running_node(tmp_path) as node:
         assert run_process(*job(node.endpoints, "backup")) == RAN
         assert run_process(*job(node.endpoints, "backup")) == SKIPPED

@@ -4,7 +4,6 @@ import pytest
 
 import lessor
 
-from ..support.progress import without_progress
 from ..support.tiers import mostly_slow
 from .commands import Run, run_process
 
@@ -43,7 +42,7 @@ def test_lock_warns_even_with_quiet_and_still_runs_the_command(service: str, cli
 @pytest.mark.deep
 def test_lock_does_not_warn_about_its_own_lease(service: str) -> None:
     result = run_process("lock", "users", "users/42", "--endpoints", service, "--", "true")
-    assert (result.code, without_progress(result.err)) == (0, "")
+    assert (result.code, result.err) == (0, "")
 
 
 @pytest.mark.slow

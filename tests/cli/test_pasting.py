@@ -30,6 +30,7 @@ from lessor.core.wire.results import NOT_ALLOWED, Blocker, Blockers, Details, Fa
 from lessor.transport.security.keys import KeyDirectory
 
 from ..support.names import UNICODE_NAME
+from ..support.nodes import running_node
 from ..support.sockets import free_port
 from ..support.waiting import until
 
@@ -53,16 +54,10 @@ def parse(*words):
     return options
 
 
-@pytest.fixture(scope="module")
-def node():
-    with lessor.embedded() as node:
-        yield node
-
-
 @pytest.fixture
 def client(node):
     """A client of a new namespace, whose name needs quotes and looks like an option."""
-    with lessor.connect(node.endpoints, f"-it's {uuid.uuid4().hex[:8]}", request_timeout=60) as client:
+    with lessor.connect(node.endpoints, f"-it's {uuid.uuid4().hex[:8]}") as client:
         yield client
 
 
@@ -261,7 +256,7 @@ def test_the_command_that_creates_a_missing_key_file(run, tmp_path, missing):
 
 
 def test_the_commands_for_keys(run, monkeypatch, tmp_path):
-    with lessor.embedded(secure=True) as node:
+    with running_node(secure=True) as node:
         key = tmp_path / "admin key"
         key.touch(0o600)
         key.write_text(Path(node.key).read_text())

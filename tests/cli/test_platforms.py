@@ -23,6 +23,7 @@ from lessor.storage.journal import SCHEMA
 from lessor.storage.sqlite import SqliteDatabase
 
 from ..support.children import default_signal_handling
+from ..support.patience import python_path
 from ..support.platforms import needs_linux
 from ..support.processes import has_process_exited
 from ..support.project import MACOS, ROOT
@@ -35,7 +36,7 @@ Start = Callable[..., "subprocess.Popen[str]"]
 @pytest.fixture
 def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
     """Start a command on simulated macOS, and kill it after the test."""
-    monkeypatch.setenv("PYTHONPATH", str(MACOS))
+    monkeypatch.setenv("PYTHONPATH", python_path(MACOS))
     with ExitStack() as stack:
 
         def start_process(*arguments: str, **settings: Any) -> "subprocess.Popen[str]":
@@ -56,7 +57,7 @@ def test_the_help_loads_every_command(start: Start) -> None:
 @pytest.mark.deep
 def test_a_node_and_the_commands_that_use_it(start: Start, arguments: list[str], endpoint: str, tmp_path: Path) -> None:
     node = start(*arguments)
-    with lessor.connect(endpoint, request_timeout=60) as client, client.lock("x"):
+    with lessor.connect(endpoint) as client, client.lock("x"):
         backup = str(tmp_path / "backup")
         for command in ("status", "ping", "ls", "show x", "sessions", "pin x upgrade", f"backup {backup}"):
             result = run_process(*command.split(), "--endpoints", endpoint)
@@ -153,13 +154,13 @@ def test_commit_positions_are_synced_fully(tmp_path: Path) -> None:
         "import pathlib, lessor.storage.commit_positions as m\n"
         "m.CommitPositions(pathlib.Path('commits'), 1).create('journal')"
     )
-    environment = os.environ | {"PYTHONPATH": str(MACOS), "SYNC_LOG": "syncs"}
+    environment = os.environ | {"PYTHONPATH": python_path(MACOS), "SYNC_LOG": "syncs"}
     subprocess.run([sys.executable, "-c", program], env=environment, cwd=tmp_path, check=True)
     assert (tmp_path / "syncs").read_text() == f"F_FULLFSYNC {tmp_path / 'commits'}\n"
 
 
 def run_on_macos(*arguments: str) -> None:
-    environment = os.environ | {"PYTHONPATH": str(MACOS)}
+    environment = os.environ | {"PYTHONPATH": python_path(MACOS)}
     subprocess.run([sys.executable, *arguments], env=environment, cwd=ROOT, check=True, timeout=280)
 
 
@@ -205,7 +206,7 @@ if os.fork() == 0:
 else:
     os.wait()
 """
-    environment = os.environ | {"PYTHONPATH": str(MACOS)}
+    environment = os.environ | {"PYTHONPATH": python_path(MACOS)}
     result = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, check=False)
     assert (result.returncode, result.stdout, result.stderr) == (-signal.SIGKILL, b"", b"")
 

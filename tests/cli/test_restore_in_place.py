@@ -14,6 +14,7 @@ import lessor
 from lessor.storage.directory import RESTORE_PREFIX, DataDirectory, Identity
 from lessor.testing.local_cluster import LocalCluster
 
+from ..support.nodes import running_node
 from .commands import run_process
 
 ONE = ("--data", "data", "--longest-lease", "0")
@@ -24,7 +25,7 @@ THREE = "1=tcp://h1:7411,2=tcp://h2:7411,3=tcp://h3:7411"
 def template(tmp_path_factory):
     """A stopped server, a backup from before its last write, and the parts of a cluster."""
     root = tmp_path_factory.mktemp("restore")
-    with lessor.embedded(root / "data") as node, lessor.connect(node.endpoints, request_timeout=60) as client:
+    with running_node(root / "data") as node, lessor.connect(node.endpoints) as client:
         with client.lock("report") as lease:
             lease.write(b"saved")
         assert run_process("backup", "backup", "--endpoints", node.endpoints, cwd=root).code == 0
@@ -60,7 +61,7 @@ def read_files():
 
 
 def read_report(data):
-    with lessor.embedded(Path(data).absolute()) as node, lessor.connect(node.endpoints, request_timeout=60) as client:
+    with running_node(Path(data).absolute()) as node, lessor.connect(node.endpoints) as client:
         assert client.try_acquire("report")
         return client.read_register("report").data
 
@@ -190,7 +191,7 @@ def test_a_cluster_is_restored_from_its_parts_but_not_node_by_node(run):
             cluster.kill(node)
             assert run("restore", f"parts/node{node}", "--data", str(cluster.data_dir(node))).code == 0
         cluster.start()
-        with lessor.connect(cluster.endpoints, request_timeout=60) as client:
+        with lessor.connect(cluster.endpoints) as client:
             assert client.read_register("report").data == b"saved"
 
 
@@ -198,7 +199,7 @@ def test_a_cluster_is_restored_from_its_parts_but_not_node_by_node(run):
 def test_a_local_directory_says_how_to_finish_a_restore(run):
     def read():
         try:
-            with lessor.connect(f"local:{Path('locks').absolute()}", request_timeout=60) as client, client.lock("a"):
+            with lessor.connect(f"local:{Path('locks').absolute()}") as client, client.lock("a"):
                 return client.read_register("report")
         finally:
             run("local", "stop", "locks")

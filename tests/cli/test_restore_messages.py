@@ -8,10 +8,10 @@ from typing import NoReturn
 
 import pytest
 
-import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 
+from ..support.nodes import running_node
 from ..support.sockets import free_endpoints
 from ..support.tiers import mostly_slow
 from .commands import Run, run_process
@@ -75,11 +75,11 @@ def test_restore_lists_all_missing_options_at_once(run: Run) -> None:
 def test_the_pause_is_not_counted_as_a_lapsed_lease(
     restore: list[str], endpoint: str, run: Run, tmp_path: Path
 ) -> None:
-    with lessor.embedded() as empty:
+    with running_node() as empty:
         assert run("backup", restore[1] + "2", "--endpoints", empty.endpoints).code == exit_codes.OK
     assert run("restore", restore[1] + "2", *restore[2:]).code == exit_codes.OK
     with Node(NodeConfig(1, {1: endpoint}, tmp_path / "node1")).start():
-        status = run("status", "--endpoints", endpoint, "--request-timeout", "60")
+        status = run("status", "--endpoints", endpoint)
     assert "restored from a backup" in status.out
     assert "0 leases lapsed recently" in status.out
 
@@ -94,5 +94,5 @@ def test_doctor_names_separate_restores(restore: list[str], run: Run, tmp_path: 
             into = tmp_path / f"host{node}"
             assert run(*restore, "--cluster", members, "--into", str(into)).code == exit_codes.OK
             stack.enter_context(Node(NodeConfig(node, endpoints, into / f"node{node}"))).start()
-        result = run("doctor", "--endpoints", ",".join(endpoints.values()), "--request-timeout", "60")
+        result = run("doctor", "--endpoints", ",".join(endpoints.values()))
     assert "come from separate runs of `lessor restore`" in result.out

@@ -4,7 +4,7 @@ import asyncio
 import logging
 import pickle
 import traceback
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -19,6 +19,7 @@ from lessor.transport.security.keys import generate_credentials, parse_key_text,
 from lessor.transport.security.secret import parse_secret
 from lessor.web import make_app
 
+from ..support.nodes import running_node
 from ..support.platforms import require_linux
 from ..support.tiers import mostly_slow
 from .commands import DEAD_ENDPOINT
@@ -39,7 +40,7 @@ def _isolated(monkeypatch, caplog):
 @pytest.fixture
 def node(monkeypatch):
     monkeypatch.setenv("LESSOR_SECRET", SECRET)
-    with lessor.embedded() as node:
+    with running_node() as node:
         monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints.replace("tcp", "lessor") + "/shop")
         yield node
 
@@ -47,10 +48,10 @@ def node(monkeypatch):
 @pytest.fixture(scope="module")
 def shared_url():
     """The URL of a node with the secret, for tests that change nothing."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("LESSOR_SECRET", SECRET)
-        node = lessor.embedded()
-    with node:
+    with ExitStack() as stack:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("LESSOR_SECRET", SECRET)
+            node = stack.enter_context(running_node())
         yield node.endpoints.replace("tcp", "lessor") + "/shop"
 
 
@@ -142,10 +143,10 @@ def test_directories_and_test_clusters_ignore_the_secret(run, monkeypatch, tmp_p
     monkeypatch.setenv("LESSOR_SECRET", secret)
     with lessor.testing.Cluster(1) as cluster:
         assert cluster.client().try_acquire("x")
-    with lessor.embedded(secure=True) as node, lessor.connect(node.endpoints, key=node.key) as client:
+    with running_node(secure=True) as node, lessor.connect(node.endpoints, key=node.key) as client:
         assert client.try_acquire("x")
     try:
-        with lessor.connect(f"local:{tmp_path}/locks", request_timeout=60) as client:
+        with lessor.connect(f"local:{tmp_path}/locks") as client:
             assert client.try_acquire("x")
     finally:
         run("local", "stop", f"{tmp_path}/locks")
@@ -306,8 +307,8 @@ def test_a_rotation_loses_no_lease(run, monkeypatch):
 
     def start_holders(secret):
         monkeypatch.setenv("LESSOR_SECRET", secret)
-        keys.append(run("keys", "issue", "shop", "--endpoints", cluster.endpoints, "--request-timeout", "60").out)
-        clients = [lessor.connect(cluster.endpoints, key=key, request_timeout=60) for key in (keys[-1], None)]
+        keys.append(run("keys", "issue", "shop", "--endpoints", cluster.endpoints).out)
+        clients = [lessor.connect(cluster.endpoints, key=key) for key in (keys[-1], None)]
         return [(client, client.acquire(f"held-{id(client)}", ttl=30)) for client in clients]
 
     with LocalCluster(3) as cluster:

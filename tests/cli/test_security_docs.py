@@ -95,7 +95,7 @@ class Deployment:
         shutil.rmtree(self.root / f"h{node}/var/lib/lessor")
 
     def connect(self) -> lessor.Client:
-        return lessor.connect(list(self.endpoints.values()), key=self.root / "keys/alice.key", request_timeout=60)
+        return lessor.connect(list(self.endpoints.values()), key=self.root / "keys/alice.key")
 
     def count_accepting(self, name: str) -> int:
         return len(query_status(list(self.endpoints.values()), 60, self.root / "keys" / f"{name}.key").responses)

@@ -113,7 +113,7 @@ def test_tokens_continue_after_a_crash_and_after_a_restart(
     monkeypatch.setenv("TMPDIR", str(tmp_path))  # a killed node leaves its data behind
 
     def take_token() -> int:
-        with lessor.connect(endpoint, request_timeout=60) as client:
+        with lessor.connect(endpoint) as client:
             return client.acquire("x").token
 
     process = lessor_process("serve", "--dev", "--port", str(parse(endpoint)[1]))
@@ -136,12 +136,12 @@ def test_a_node_that_joins_agrees_on_the_tokens(endpoint, tmp_path, monkeypatch)
         cluster = {1: endpoint, 2: f"tcp://127.0.0.1:{port}"}
         with (
             lessor.embedded(tmp_path / "2", node_id=2, cluster=cluster, join=True),
-            lessor.connect(endpoint, request_timeout=60, session_timeout=120) as client,
+            lessor.connect(endpoint, session_timeout=120) as client,
         ):
             client.acquire("x").release()
             assert client.acquire("x").token == 502
             for command in (["member", "add", "2", cluster[2]], ["leader", "transfer"]):
-                result = run_process(*command, "--endpoints", endpoint, "--request-timeout", "60")
+                result = run_process(*command, "--endpoints", endpoint)
                 assert result.code == exit_codes.OK, result.err
             assert [lease.token for lease in client.leases()] == [502]
             assert client.acquire("y").token == 503

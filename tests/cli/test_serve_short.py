@@ -21,15 +21,13 @@ from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import UNKNOWN_HOST, Run, finish, lessor_process, read_until, run_process, serving
 
-PATIENT = ("--request-timeout", "60")
-
 
 def short_form(data: Path, endpoint: str) -> list[str]:
     return ["serve", "--data", str(data), "--port", str(parse(endpoint)[1])]
 
 
 def connect(endpoint: str) -> lessor.Client:
-    return lessor.connect(endpoint, request_timeout=60, session_timeout=120)
+    return lessor.connect(endpoint, session_timeout=120)
 
 
 @pytest.fixture
@@ -71,7 +69,7 @@ def test_it_works_behind_a_port_with_another_number(endpoint: str, run: Run, tmp
         with connect(published) as client, client.lock("x") as lease:
             assert lease.held
         for command in ("status", "status --json", "member list", f"backup {tmp_path / 'backup'}"):
-            result = run(*command.split(), "--endpoints", published, *PATIENT)
+            result = run(*command.split(), "--endpoints", published)
             assert result.code == exit_codes.OK, result.err
             assert endpoint not in result.out
 
@@ -93,7 +91,7 @@ def test_leases_survive_a_crash_and_tokens_survive_a_lost_disk(tmp_path: Path) -
 @pytest.mark.slow
 def test_with_join_an_empty_server_grants_nothing_until_init(endpoint: str, run: Run, tmp_path: Path) -> None:  # P3, P5
     def init() -> bool:
-        result = run("init", "--json", "--endpoints", endpoint, *PATIENT)
+        result = run("init", "--json", "--endpoints", endpoint)
         assert result.code == exit_codes.OK, result.err
         return result.json["founded"]
 
@@ -104,7 +102,7 @@ def test_with_join_an_empty_server_grants_nothing_until_init(endpoint: str, run:
 
     with serving(*short_form(tmp_path, endpoint), "--join"):
         until(lambda: "its locks may still be held" in explain_refusal(), "the client says why it gets no lock")
-        assert "restore a backup" in run("doctor", "--endpoints", endpoint, *PATIENT).out
+        assert "restore a backup" in run("doctor", "--endpoints", endpoint).out
         before_init_us = time.time_ns() // 1_000_000 * 1000
         assert [init(), init()] == [True, False]
         with connect(endpoint) as client:
@@ -129,7 +127,7 @@ def test_an_empty_replica_behind_the_name_is_reported_and_not_initialized(
         serving(*short_form(tmp_path / "new", endpoint), "--join", "--bind", "127.0.0.2"),
     ):
         for command, reached in (("init", empty), ("doctor", empty), ("doctor", endpoint)):
-            result = run(command, "--endpoints", reached, *PATIENT)
+            result = run(command, "--endpoints", reached)
             assert result.code == exit_codes.FAILED
             assert f"a second, empty server at {empty}" in " ".join((result.out + result.err).split())
         assert not query_status([empty], 60).responses[0].applied_upto
@@ -177,7 +175,7 @@ def test_it_grows_to_three_nodes_under_load(run: Run, tmp_path: Path, *, joins: 
         return ["serve", "--node-id", str(node), "--cluster", cluster, "--join", "--data", str(tmp_path / str(node))]
 
     def operate(*command: str) -> None:
-        result = run(*command, "--endpoints", ",".join(at.values()), *PATIENT)
+        result = run(*command, "--endpoints", ",".join(at.values()))
         assert result.code == exit_codes.OK, result.err
 
     def wait_for_grants() -> None:
@@ -186,7 +184,7 @@ def test_it_grows_to_three_nodes_under_load(run: Run, tmp_path: Path, *, joins: 
 
     with ExitStack() as stack:
         first = stack.enter_context(serving(*short))
-        assert run("init", "--endpoints", at[1], *PATIENT).code == exit_codes.OK
+        assert run("init", "--endpoints", at[1]).code == exit_codes.OK
         for node in (2, 3):
             stack.enter_context(serving(*long_form(node)))
         held = stack.enter_context(connect(at[1])).acquire("held", ttl=120)

@@ -6,6 +6,7 @@ import lessor
 from lessor.cli import exit_codes
 from lessor.testing.local_cluster import LocalCluster
 
+from ..support.nodes import running_node
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run
 
@@ -14,12 +15,6 @@ KEYS = set(
     "revision version state_version cluster_id counters namespaces semaphores pins registers lapsed "
     "short_of_descriptors members conditions listening".split()
 )
-
-
-@pytest.fixture
-def run(run: Run) -> Run:
-    """Run commands with a long timeout. A refused connection still fails immediately."""
-    return lambda *args: run(*args, "--request-timeout", "60")
 
 
 def test_status_of_a_healthy_node_is_complete(service: str, run: Run) -> None:
@@ -118,7 +113,7 @@ def test_ping_succeeds_without_a_leader_and_fails_for_an_unresponsive_node(run: 
 
 
 def test_a_missing_key_is_not_mistaken_for_a_stopped_node(run: Run) -> None:
-    with lessor.embedded(secure=True) as node:
+    with running_node(secure=True) as node:
         result = run("status", "--json", "--endpoints", node.endpoints)
         assert "use a key that the node accepts" in run("doctor", "--endpoints", node.endpoints).out
     assert result.code == exit_codes.FAILED

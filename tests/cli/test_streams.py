@@ -150,7 +150,7 @@ def test_a_node_with_an_unread_log_still_serves_and_stops(pipe: Pipe, tmp_path: 
     def start_node(data: str) -> "subprocess.Popen[bytes]":
         return subprocess.Popen([*lessor_serve, str(tmp_path / data)], stdout=pipe.write_end, stderr=pipe.write_end)
 
-    with start_node("first") as node, lessor.connect(endpoint, request_timeout=60) as client:
+    with start_node("first") as node, lessor.connect(endpoint) as client:
         try:
             assert client.acquire("x", ttl=60).held
             with start_node("second") as second:  # its port is in use, and nothing reads its message

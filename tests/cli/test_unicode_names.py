@@ -13,6 +13,7 @@ from lessor.core.wire.events import Event
 from lessor.core.wire.messages import Events
 
 from ..support.names import ESCAPED_NAME, UNICODE_NAME
+from ..support.nodes import running_node
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until
@@ -106,5 +107,5 @@ def test_the_name_survives_a_backup_and_a_restore(service, client, run, tmp_path
     assert run("backup", backup, "--endpoints", service).code == exit_codes.OK
     result = run("restore", backup, "--cluster", "1=tcp://127.0.0.1:1", "--into", into, "--longest-lease", "0")
     assert result.code == exit_codes.OK, result.err
-    with lessor.embedded(tmp_path / "new" / "node1") as node, lessor.connect(node.endpoints, request_timeout=60) as new:
+    with running_node(tmp_path / "new" / "node1") as node, lessor.connect(node.endpoints) as new:
         assert [semaphore.name for semaphore in new.semaphores()] == [UNICODE_NAME]

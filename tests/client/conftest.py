@@ -59,13 +59,6 @@ def long_grace_periods(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(f"lessor.client.{module}.WITHDRAW_GRACE_MS", 60_000)
 
 
-@pytest.fixture(scope="module")
-def node() -> Iterator[Embedded]:
-    with lessor.embedded() as embedded:
-        yield embedded
-        assert embedded.failure is None
-
-
 @pytest.fixture
 def client(node: Embedded, request: pytest.FixtureRequest) -> Iterator[lessor.Client]:
     """Return a client of a namespace that no other test uses."""

@@ -119,7 +119,7 @@ class Service:
 
     def connect(self) -> lessor.Client:
         with patch.dict(os.environ, self.environment):
-            return lessor.connect(f"{HOST}:{self.port}", request_timeout=SOON_S)
+            return lessor.connect(f"{HOST}:{self.port}")
 
     def count_losses(self) -> float:
         with closing(http.client.HTTPConnection(HOST, self._http_port, timeout=SOON_S)) as connection:

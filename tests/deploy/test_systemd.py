@@ -250,7 +250,7 @@ def test_the_last_release_is_upgraded_and_restored_again(
     for host in hosts:
         host.start(old)
     succeed("init", release=old)
-    with lessor.connect(addresses, key=key, request_timeout=60) as client:
+    with lessor.connect(addresses, key=key) as client:
         lease = client.acquire("x", ttl=60, timeout=60)
         lease.write(b"saved")
         lease.release()
@@ -273,7 +273,7 @@ def test_the_last_release_is_upgraded_and_restored_again(
     for node, host in enumerate(hosts, start=1):
         shutil.copytree(tmp_path / f"new/node{node}", host.data)
         host.start(old)
-    with lessor.connect(addresses, key=key, request_timeout=60) as client:
+    with lessor.connect(addresses, key=key) as client:
         assert client.read_register("x").data == b"saved"
         assert client.acquire("y", ttl=60, timeout=60).token > token
 

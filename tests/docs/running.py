@@ -12,6 +12,7 @@ import lessor
 from lessor.fencing import FencingMiddleware, TokenGate
 
 from ..support.http_servers import wsgi_server
+from ..support.nodes import running_node
 from ..support.waiting import until
 from . import manual
 from .manual import Example
@@ -52,7 +53,7 @@ def provide_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[d
     monkeypatch.setattr("lessor.client.shared.settings._configured", None)
     monkeypatch.setattr("lessor.client.shared.telemetry.instruments", None)
     with (
-        lessor.embedded() as node,
+        running_node() as node,
         lessor.connect(node.endpoints, holder="me") as client,
         wsgi_server(FencingMiddleware(wsgi_app, TokenGate())) as address,
     ):

@@ -17,6 +17,7 @@ from lessor.core.wire import versions
 from lessor.platforms.fd_limits import ensure_fd_limit, estimate_node_fds
 
 from ..cli.commands import run_process, serving
+from ..support.nodes import running_node
 from ..support.one_server import typed
 from ..support.project import ROOT
 from ..support.sockets import free_endpoints, free_port
@@ -25,12 +26,12 @@ from .terminal import Terminal, run
 
 
 def connect(holder: str = "web-1:4107") -> lessor.Client:
-    return lessor.connect(os.environ["LESSOR_ENDPOINTS"], holder=holder, request_timeout=60, session_timeout=60)
+    return lessor.connect(os.environ["LESSOR_ENDPOINTS"], holder=holder, session_timeout=60)
 
 
 def server(terminal: Terminal, data: str = "data", port: int | None = None) -> Embedded:
-    node = terminal.enter_context(lessor.embedded(Path.cwd() / data, port))
-    terminal.export(LESSOR_ENDPOINTS=node.endpoints, LESSOR_REQUEST_TIMEOUT="60")
+    node = terminal.enter_context(running_node(Path.cwd() / data, port))
+    terminal.export(LESSOR_ENDPOINTS=node.endpoints)
     until(lambda: f"state version {versions.LATEST}" in run("lessor status"), "the node leads")
     return node
 
@@ -120,7 +121,7 @@ def key_issued_after_the_backup(terminal: Terminal) -> None:
 def local_directory(terminal: Terminal) -> None:
     directory = str(Path.cwd() / "locks")
     terminal.stand_ins["/var/lib/shop/locks"] = directory
-    terminal.export(LESSOR_ENDPOINTS=f"local:{directory}", LESSOR_IDLE_TIMEOUT="120", LESSOR_REQUEST_TIMEOUT="60")
+    terminal.export(LESSOR_ENDPOINTS=f"local:{directory}", LESSOR_IDLE_TIMEOUT="120")
     terminal.callback(run, f"lessor local stop {directory}")
     with connect() as client:
         client.acquire("nightly-report").release()
@@ -192,7 +193,7 @@ class Hosts:
 
 
 def new_hosts(terminal: Terminal) -> Hosts:
-    terminal.export(LESSOR_SECRET=secrets.token_hex(32), LESSOR_REQUEST_TIMEOUT="60")
+    terminal.export(LESSOR_SECRET=secrets.token_hex(32))
     return Hosts(terminal)
 
 
@@ -217,7 +218,6 @@ def cluster_without_node_3(terminal: Terminal) -> None:
 def formed_cluster(terminal: Terminal) -> Hosts:
     """Prepare for a command that gets only one attempt."""
     hosts = cluster(terminal)
-    terminal.export(LESSOR_REQUEST_TIMEOUT="60")
     until(lambda: f"state version {versions.LATEST}" in run("lessor status"), "the cluster has formed")
     return hosts
 

@@ -19,6 +19,7 @@ import lessor
 from lessor.fencing import FileGuard, SqlGuard
 
 from ..support import postgres
+from ..support.nodes import running_node
 from . import manual
 from .manual import Example, example
 from .output import matches
@@ -69,7 +70,7 @@ def test_only_tokens_and_ellipses_may_differ() -> None:
 @pytest.mark.slow
 def test_outage_examples_fail_skip_and_carry_on(names: dict[str, Any]) -> None:
     fail, skip, carry_on = runnable(example("skipping the cleanup").page)
-    with lessor.embedded() as stopped:
+    with running_node() as stopped:
         lessor.configure(stopped.endpoints, request_timeout=0.2)
         lessor.default_client().ping(60)
     assert manual.run([skip, carry_on], names, "") == {skip: "", carry_on: "rendering\n"}

@@ -13,18 +13,22 @@ from . import manual
 from .output import to_pattern
 
 LOCAL = [block for block in manual.examples("python") if '"local:' in block.text]
+AS_SHIPPED = (pytest.mark.default_timeouts, pytest.mark.progress_messages)
+"""The README's example must work without the patience of the tests."""
 
 
 def test_the_first_example_of_the_readme_needs_no_server():
     assert next(block for block in manual.PAGES["README.md"].examples if block.language == "python") in LOCAL
 
 
-@pytest.mark.parametrize("block", LOCAL, ids=lambda block: block.page)
+@pytest.mark.parametrize(
+    "block",
+    [pytest.param(block, id=block.page, marks=AS_SHIPPED if block.page == "README.md" else ()) for block in LOCAL],
+)
 def test_the_example_runs_as_pasted(block, tmp_path):
     assert '"local:locks"' in block.text, "the test stops only the node of this directory"
     environment = dict(os.environ)
     environment["LESSOR_IDLE_TIMEOUT"] = "60"  # in case the test run is killed
-    environment["LESSOR_REQUEST_TIMEOUT"] = "60"  # the first request waits for the node to start
     directory = LocalDirectory(tmp_path.resolve() / "locks")
     try:
         done = subprocess.run(

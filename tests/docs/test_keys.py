@@ -16,7 +16,6 @@ import pytest
 from lessor.cli.app import main
 
 from ..cli.commands import serving
-from ..support.progress import without_progress
 from ..support.sockets import free_port
 from ..support.upgrades import wait_for_upgrade
 from .manual import PAGES, example, manual_text
@@ -30,7 +29,6 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setenv("COLUMNS", "200")
     monkeypatch.setenv("LESSOR_SECRET", secrets.token_hex(32))
     monkeypatch.setenv("LESSOR_ENDPOINTS", f"lessor://127.0.0.1:{port}/shop")
-    monkeypatch.setenv("LESSOR_REQUEST_TIMEOUT", "60")
     with serving("serve", "--data", "data", "--port", str(port)):
         wait_for_upgrade([f"tcp://127.0.0.1:{port}"])
         yield
@@ -42,7 +40,7 @@ def test_the_console_blocks_of_the_security_guide() -> None:
     for command, shown in PAGES["docs/operations/security.md"].console_steps:
         with redirect_stdout(StringIO()) as terminal, redirect_stderr(terminal):
             code = main(shlex.split(command.removeprefix("lessor ")))
-        printed = without_progress(terminal.getvalue())
+        printed = terminal.getvalue()
         assert matches(shown, printed), f"$ {command}\n{printed}"
         assert code == 0
 
@@ -53,7 +51,7 @@ def test_a_key_that_is_issued_into_a_file_takes_a_lock(monkeypatch: pytest.Monke
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     block = example("lessor keys issue shop", ">shop.key")
     printed = subprocess.check_output(["sh", "-ec", block.text], stderr=subprocess.STDOUT, text=True, timeout=120)
-    assert without_progress(printed) == block.output
+    assert printed == block.output
 
 
 def test_the_manual_shows_no_whole_key() -> None:

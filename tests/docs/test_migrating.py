@@ -20,6 +20,7 @@ import pytest
 import lessor
 
 from ..support import postgres
+from ..support.nodes import running_node
 from ..support.project import ROOT
 from ..support.sockets import free_ports
 from ..support.waiting import until
@@ -40,8 +41,8 @@ def default_client(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
     monkeypatch.setattr("lessor.client.shared.settings._configured", None)
     monkeypatch.setenv("no_proxy", HOST)
-    with lessor.embedded() as node:
-        lessor.configure(node.endpoints, request_timeout=60)
+    with running_node() as node:
+        lessor.configure(node.endpoints)
         yield
 
 

@@ -9,6 +9,7 @@ import lessor
 import lessor.fencing
 from lessor.core.limits import EVENTS_RETAINED
 
+from ..support.nodes import running_node
 from ..support.project import PACKAGES, python_files
 from .manual import MANUAL, manual_text, page_with
 
@@ -46,7 +47,7 @@ def test_every_method_in_the_client_guides_exists() -> None:
     guides = [page_with(snippet) for snippet in ("lease = client.acquire(", "lease.on_change(", "election.campaign(")]
     named = set(re.findall(r"`(?:with )?(client|lease|lock|lessor)\.(\w+)", "".join(page.text for page in guides)))
     assert named
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client, client.lock("x") as lease:
+    with running_node() as node, lessor.connect(node.endpoints) as client, client.lock("x") as lease:
         owners = {"client": client, "lease": lease, "lock": client.lock("y"), "lessor": lessor}
         assert [(owner, name) for owner, name in named if not hasattr(owners[owner], name)] == []
 

@@ -20,6 +20,7 @@ from lessor.actors.embedded import Embedded
 from lessor.client.sync.pool_search import PoolSearch
 
 from ..support.children import default_signal_handling
+from ..support.nodes import running_node
 from ..support.project import ROOT
 from ..support.waiting import until
 
@@ -89,7 +90,7 @@ Start = Callable[..., Child]
 
 @pytest.fixture
 def node() -> Iterator[Embedded]:
-    with lessor.embedded() as embedded:
+    with running_node() as embedded:
         yield embedded
 
 

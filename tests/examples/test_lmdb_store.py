@@ -1,7 +1,6 @@
 """The LMDB example: it meets the contract, and a cluster on it survives kills, replacement and restore."""
 
 import itertools
-import os
 import shutil
 import threading
 from collections.abc import Iterator
@@ -22,6 +21,7 @@ from ..cli.commands import Run, run_main, run_process
 from ..storage.stores import LMDB_EXAMPLE, lmdb_store
 from ..support.clusters import running_cluster
 from ..support.directories import snapshot_directory
+from ..support.patience import python_path
 from ..support.sockets import free_endpoints
 
 SPEC = "lmdb_store:LmdbStore?size_gib=1"
@@ -40,8 +40,7 @@ def test_the_example_is_short() -> None:
 def run(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> Run:
     """Run a command in this process. The example is importable here and in child processes."""
     monkeypatch.syspath_prepend(LMDB_EXAMPLE.parent)
-    monkeypatch.setenv("PYTHONPATH", os.environ.get("PYTHONPATH", ""))
-    monkeypatch.setenv("PYTHONPATH", str(LMDB_EXAMPLE.parent), prepend=os.pathsep)
+    monkeypatch.setenv("PYTHONPATH", python_path(LMDB_EXAMPLE.parent))
     return lambda *arguments: run_main(capfd, *arguments)
 
 

@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
-import lessor
 from lessor.actors.embedded import Embedded
 from lessor.client.sync.client import Lease
 
 from ..support import postgres
+from ..support.nodes import running_node
 from . import holders
 
 Overtake = Callable[..., holders.Overtaken]
@@ -17,7 +17,7 @@ Overtake = Callable[..., holders.Overtaken]
 
 @pytest.fixture
 def node() -> Iterator[Embedded]:
-    with lessor.embedded() as embedded:
+    with running_node() as embedded:
         yield embedded
 
 

@@ -29,6 +29,7 @@ from lessor.fencing import (
     token_headers,
 )
 
+from ..support.nodes import running_node
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .sql_drivers import PATTERNS, StyledConnection
@@ -109,13 +110,13 @@ def db(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Database]:
 
 @pytest.fixture(scope="module")
 def service() -> Iterator[Embedded]:
-    with lessor.embedded() as node:
+    with running_node() as node:
         yield node
 
 
 @pytest.fixture
 def client(service: Embedded) -> Iterator[lessor.Client]:
-    with lessor.connect(service.endpoints, request_timeout=60) as client:
+    with lessor.connect(service.endpoints) as client:
         yield client
 
 

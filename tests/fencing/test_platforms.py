@@ -5,6 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from ..support.patience import python_path
 from ..support.platforms import needs_linux
 from ..support.project import MACOS
 
@@ -19,7 +20,7 @@ def run_program(program: str, directory: Path, **variables: str) -> list[str]:
 @needs_linux("the simulation of macOS")
 def test_the_file_guard_syncs_fully_on_macos(tmp_path: Path) -> None:
     program = "from lessor.fencing import guarded_write; guarded_write('report', b'42', 7)"
-    run_program(program, tmp_path, PYTHONPATH=str(MACOS), SYNC_LOG="syncs")
+    run_program(program, tmp_path, PYTHONPATH=python_path(MACOS), SYNC_LOG="syncs")
     syncs = [line.split(maxsplit=1) for line in (tmp_path / "syncs").read_text().splitlines()]
     assert {kind for kind, _ in syncs} == {"F_FULLFSYNC"}
     assert {Path(path).suffix for _, path in syncs} == {"", ".fence", ".new", ".draft"}

@@ -7,6 +7,7 @@ import pytest
 
 import lessor
 
+from ..support.nodes import running_node
 from .recipe import Recipe
 
 
@@ -14,7 +15,7 @@ from .recipe import Recipe
 def recipe(tmp_path: Path) -> Iterator[Callable[[str], Recipe]]:
     """Return a factory that sets up the recipe that has a file of the given name, with its own service."""
     recipes: list[Recipe] = []
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
 
         def make(file_name: str) -> Recipe:
             recipes.append(Recipe(file_name, tmp_path, node.endpoints, client))

@@ -15,6 +15,7 @@ import lessor
 
 from ..docs.manual import example
 from ..support.children import default_signal_handling
+from ..support.patience import python_path
 from ..support.processes import has_process_exited
 from ..support.project import ROOT
 from ..support.waiting import until
@@ -62,7 +63,7 @@ class Recipe:
             "PYTHONDONTWRITEBYTECODE",
         )  # without cached bytecode, compiling takes half of each process's time
         self._environment = {name: text for name, text in os.environ.items() if not name.startswith(excluded)}
-        self._environment |= {"LESSOR_ENDPOINTS": endpoints, "PYTHONPATH": str(folder), "PYTHONUNBUFFERED": "1"}
+        self._environment |= {"LESSOR_ENDPOINTS": endpoints, "PYTHONPATH": python_path(folder), "PYTHONUNBUFFERED": "1"}
         self._environment["UVICORN_PORT"] = "0"  # any free port
         self._environment["PYTEST_ADDOPTS"] = "-p no:hypothesispytest -p no:schemathesis"  # slow to import
         self._environment["PYTEST_DEBUG_TEMPROOT"] = os.environ["PYTEST_DEBUG_TEMPROOT"]

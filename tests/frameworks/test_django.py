@@ -9,6 +9,7 @@ from django.core.management import call_command
 import lessor
 
 from ..docs.manual import example
+from ..support.nodes import running_node
 from ..support.waiting import until
 from .recipe import SOON_S, Recipe, check_turns
 
@@ -37,7 +38,7 @@ def test_the_command_succeeds_if_another_host_works_and_fails_if_the_cluster_is_
         site.commands.append(f"python manage.py import_orders --wait {wait}")
         return site.start(site.commands[-1], {"LESSOR_ENDPOINTS": endpoints})
 
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as other:
+    with running_node() as node, lessor.connect(node.endpoints) as other:
         other.acquire("import-orders", ttl=600, detached=True)
         skipped = start(0, node.endpoints)
         assert skipped.wait(SOON_S) == 0

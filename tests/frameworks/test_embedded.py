@@ -18,6 +18,7 @@ import lessor
 from ..docs.manual import example
 from ..support.children import default_signal_handling
 from ..support.http_client import get
+from ..support.nodes import running_node
 from ..support.sockets import HOST, free_endpoints, free_ports
 from ..support.waiting import until
 from .recipe import SOON_S
@@ -28,7 +29,7 @@ APPLICATION = """
 import json, os, lessor
 
 node = {node}
-client = lessor.connect(request_timeout=60)
+client = lessor.connect()
 
 def wsgi(environ, start_response):
     if node is not None:
@@ -87,7 +88,7 @@ class Gunicorn:
         assert second["token"] > first["token"]
         self.process.terminate()
         assert self.process.wait(SOON_S) == 0
-        with lessor.embedded(self.data) as node, lessor.connect(node.endpoints, request_timeout=SOON_S) as client:
+        with running_node(self.data) as node, lessor.connect(node.endpoints) as client:
             assert client.acquire("other").token > second["token"]
 
 

@@ -38,6 +38,7 @@ def test_jobs_take_turns_when_one_stops_and_when_one_is_killed(recipe: Callable[
     assert last.wait(SOON_S) == 0
 
 
+@pytest.mark.progress_messages
 @pytest.mark.slow
 def test_no_job_starts_during_maintenance(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("import-orders.yaml")

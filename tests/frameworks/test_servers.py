@@ -19,6 +19,7 @@ import pytest
 import lessor
 
 from ..support.children import read_program
+from ..support.nodes import running_node
 from ..support.waiting import until
 from .recipe import SOON_S
 
@@ -85,8 +86,8 @@ class Site:
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Site]:
     with (
-        lessor.embedded() as node,
-        lessor.connect(node.endpoints, request_timeout=SOON_S) as client,
+        running_node() as node,
+        lessor.connect(node.endpoints) as client,
         socket.create_server(("127.0.0.1", 0)) as listener,
     ):
         site = Site(tmp_path, node.endpoints, client, listener)

@@ -4,7 +4,6 @@ import pytest
 from django.core.management import call_command
 
 from ..support.children import read_program
-from ..support.progress import without_progress
 from .recipe import SOON_S
 
 DJANGO_MODELS = """
@@ -37,7 +36,7 @@ def run(site, command, *variables):
     site.commands.append(command)
     process = site.start(command, *variables)
     assert process.wait(SOON_S) == 0, site.read_output(process)
-    return without_progress(site.read_output(process))
+    return site.read_output(process)
 
 
 @pytest.fixture

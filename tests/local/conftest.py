@@ -7,7 +7,6 @@ from lessor.transport.local.directory import LocalDirectory
 def directory(tmp_path, monkeypatch):
     """A local directory that does not exist yet. Its node is stopped after the test."""
     monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "60")  # in case the test run is killed
-    monkeypatch.setenv("LESSOR_REQUEST_TIMEOUT", "60")  # the first request waits for the node to start
     directory = LocalDirectory(tmp_path.resolve() / "my locks")
     yield directory
     if directory.is_running():

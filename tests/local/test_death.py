@@ -19,7 +19,7 @@ from ..support.waiting import until
 
 PRELUDE = """
 import os, subprocess, sys, lessor
-client = lessor.connect(sys.argv[1], request_timeout=60, session_timeout=1800)
+client = lessor.connect(sys.argv[1], session_timeout=1800)
 def hold(name="job", **options): return client.acquire(name, ttl=3600, **options)
 """
 
@@ -59,7 +59,7 @@ def kill(process):
 
 @pytest.fixture
 def client(endpoint):
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         yield client
 
 
@@ -86,8 +86,8 @@ def test_a_death_is_a_loss_and_the_lock_delay_applies(spawn, client, endpoint):
     client.acquire("job", timeout=60).release()
 
     client.create_namespace("slow", lock_delay=60)
-    kill(spawn("client = lessor.connect(sys.argv[1], 'slow', request_timeout=60); lease = hold()"))
-    with lessor.connect(endpoint, "slow", request_timeout=60) as slow:
+    kill(spawn("client = lessor.connect(sys.argv[1], 'slow'); lease = hold()"))
+    with lessor.connect(endpoint, "slow") as slow:
         until(lambda: not slow.describe("job"), "the lease ends")
         assert slow.about("job").lapse.closed_for > 0
 
@@ -109,7 +109,7 @@ def test_an_asyncio_holder_and_its_waiting_claim_end_too(spawn, client):
     program = """
 import asyncio
 async def main():
-    client = lessor.aio.connect(sys.argv[1], request_timeout=60, session_timeout=1800)
+    client = lessor.aio.connect(sys.argv[1], session_timeout=1800)
     lease = await client.acquire("job", ttl=3600)
     print("ready", flush=True)
     await client.acquire("other", ttl=3600)
@@ -196,14 +196,14 @@ def test_a_session_ticket_works_after_a_restart_and_the_next_death_counts(spawn,
 @pytest.mark.slow
 def test_lessor_lock_keeps_its_lock_for_what_the_command_has_started(spawn, survives, endpoint):
     command = [sys.executable, "-m", "lessor", "lock", "job", "--endpoints", endpoint, "--ttl", "1h"]
-    kill(spawn.command([*command, "--request-timeout", "60", "--", "sh", "-c", "sleep 300 & echo ready; wait"]))
+    kill(spawn.command([*command, "--", "sh", "-c", "sleep 300 & echo ready; wait"]))
     assert survives()
 
 
 @pytest.mark.slow
 def test_lessor_lock_leaves_the_queue_if_it_is_killed_while_waiting(client, endpoint):
     client.acquire("job", ttl=3600)
-    command = [sys.executable, "-m", "lessor", "lock", "job", "--endpoints", endpoint, "--request-timeout", "60"]
+    command = [sys.executable, "-m", "lessor", "lock", "job", "--endpoints", endpoint]
     with subprocess.Popen([*command, "--", "true"]) as waiter, client.watch(since=client.revision()) as watch:
         try:
             until(lambda: len(client.describe("job")) == 2, "it waits")
@@ -224,7 +224,7 @@ def test_a_client_warns_if_its_death_cannot_be_proven(client, caplog, monkeypatc
 
 
 def test_a_closed_client_leaves_no_file(directory, endpoint):
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         client.acquire("job")
         assert len(list(directory.sessions.iterdir())) == 1
     until(lambda: not list(directory.sessions.iterdir()), "the file is gone")
@@ -232,7 +232,7 @@ def test_a_closed_client_leaves_no_file(directory, endpoint):
 
 @pytest.mark.slow
 def test_a_client_that_closes_without_a_node_frees_its_locks(directory, endpoint, client):
-    with lessor.connect(endpoint, request_timeout=60, session_timeout=1800) as holder:
+    with lessor.connect(endpoint, session_timeout=1800) as holder:
         holder.acquire("job", ttl=3600)
         os.kill(pid := directory.read_record().pid, signal.SIGSTOP)
     os.kill(pid, signal.SIGKILL)

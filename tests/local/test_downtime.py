@@ -55,11 +55,11 @@ def test_a_lease_ages_without_a_node_but_not_twice(directory, endpoint, is_kille
             directory.stop()
 
     def read_age():
-        with lessor.connect(endpoint, request_timeout=60) as client:
+        with lessor.connect(endpoint) as client:
             return 3600 - client.describe("job")[0].expires_in
 
     began = time.monotonic()
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         client.acquire("job", ttl=3600, detached=True, auto_renew=False)
     stop()
     stopped = time.monotonic()
@@ -70,13 +70,13 @@ def test_a_lease_ages_without_a_node_but_not_twice(directory, endpoint, is_kille
 
 
 def test_a_note_from_before_the_last_entry_ends_no_lease(directory, endpoint):
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         client.ping()
         slot, _, boot = directory.clock_file.read_text().split(" ", 2)
         lease = client.acquire("job", ttl=600, detached=True, auto_renew=False)
     directory.stop()
     directory.clock_file.write_bytes(format_note(int(slot), boot.strip(), -(10**13)))  # as in a slow copy
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         assert client.validate(lease.token)
 
 
@@ -86,11 +86,11 @@ def test_a_time_namespace_that_is_ahead_ends_no_lease(directory, endpoint):
     unshare += ["--boottime", "100000", "--monotonic", "50000"]
     if sys.platform != "linux" or subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode:
         pytest.skip("needs time namespaces")
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         lease = client.acquire("job", ttl=600, detached=True, auto_renew=False)
     directory.stop()
-    ping = [sys.executable, "-m", "lessor", "ping", "--endpoints", endpoint, "--request-timeout", "60"]
+    ping = [sys.executable, "-m", "lessor", "ping", "--endpoints", endpoint]
     subprocess.run([*unshare, *ping], check=True, timeout=90)
     directory.stop()
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         assert client.validate(lease.token)

@@ -45,7 +45,7 @@ def run_shop(folder, endpoints, disturb):
             )
             stack.enter_context(process)
             stack.callback(process.terminate)
-        client = stack.enter_context(lessor.connect(endpoints, request_timeout=60))
+        client = stack.enter_context(lessor.connect(endpoints))
         url = f"http://127.0.0.1:{listener.getsockname()[1]}/"
         with client.lock("ledger", ttl=60):
             responses = pool.map(lambda _: opener.open(url, timeout=120).close(), range(REQUESTS))

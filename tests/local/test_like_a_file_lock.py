@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from ..support.children import default_signal_handling
+from ..support.patience import python_path
 from ..support.project import MACOS, ROOT, name_of
 from ..support.tiers import mostly_slow
 
@@ -157,7 +158,7 @@ def test_a_new_container_gets_the_lock_after_a_reboot(start_container, tmp_path)
 
 @pytest.mark.slow
 def test_a_mac_keeps_its_locks_when_its_host_name_changes(start):
-    as_macos = os.environ | {"PYTHONPATH": os.pathsep.join([str(MACOS), str(ROOT / "src")])}
+    as_macos = os.environ | {"PYTHONPATH": python_path(MACOS, ROOT / "src")}
     at_home = start(env=as_macos)
     assert at_home.acquire("held") == "acquired"
     at_work = start("dhcp-17.office.example", env=as_macos)

@@ -15,8 +15,8 @@ from lessor.core.endpoints import parse_cluster
 from lessor.transport.local import directory as directories
 
 from ..cli.commands import run_process
+from ..support.nodes import running_node
 from ..support.platforms import require_linux
-from ..support.progress import without_progress
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
@@ -88,6 +88,7 @@ def test_a_paused_node_is_named(directory, endpoint):
         os.kill(pid, signal.SIGCONT)
 
 
+@pytest.mark.progress_messages
 def test_a_slow_start_is_logged_and_a_failed_one_is_no_matter_of_keys(endpoint, monkeypatch, caplog):
     def start(*_):
         until(lambda: "is starting, or is hung" in caplog.text, "the warning")
@@ -102,10 +103,10 @@ def test_a_slow_start_is_logged_and_a_failed_one_is_no_matter_of_keys(endpoint, 
 @pytest.mark.slow
 def test_a_signalled_command_leaves_the_node_that_it_started_running(directory, endpoint, tmp_path):
     require_linux("adopting orphans")
-    script = f"import lessor, os; lessor.connect({endpoint!r}, request_timeout=60).ping(); os.kill(os.getpid(), 15)"
-    with lessor.embedded() as node:
+    script = f"import lessor, os; lessor.connect({endpoint!r}).ping(); os.kill(os.getpid(), 15)"
+    with running_node() as node:
         result = run_process("lock", "-q", "x", "--endpoints", node.endpoints, "--", sys.executable, "-c", script)
-    assert (result.code, without_progress(result.err), directory.is_running()) == (143, "", True)
+    assert (result.code, result.err, directory.is_running()) == (143, "", True)
 
 
 def test_a_process_that_cannot_be_created_is_not_blamed_on_the_directory(endpoint, monkeypatch):

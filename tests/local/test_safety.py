@@ -24,6 +24,7 @@ from lessor.transport.local import loopback
 from lessor.transport.local.directory import LocalDirectory
 from lessor.transport.security.keys import make_key, read_client_credentials, read_service_keys
 
+from ..support.patience import python_path
 from ..support.project import MACOS
 from ..support.waiting import until
 
@@ -40,7 +41,7 @@ def macos(tmp_path, monkeypatch):
 
 
 def take(endpoint):
-    with lessor.connect(endpoint, request_timeout=60) as client, client.lock("job") as lease:
+    with lessor.connect(endpoint) as client, client.lock("job") as lease:
         return lease.token
 
 
@@ -48,7 +49,7 @@ def take(endpoint):
 @pytest.mark.parametrize("is_replaced", [False, True])
 @pytest.mark.slow
 def test_no_node_serves_a_deleted_directory_while_its_leases_may_be_held(directory, endpoint, tmp_path, is_replaced):
-    with lessor.connect(endpoint, request_timeout=60) as holder:
+    with lessor.connect(endpoint) as holder:
         holder.acquire("job", ttl=120)
         pid = directory.read_record().pid
         try:
@@ -74,7 +75,7 @@ def test_no_node_serves_a_deleted_directory_while_its_leases_may_be_held(directo
 
 @pytest.mark.slow
 def test_macos_keeps_the_path_of_a_deleted_directory_reserved(directory, endpoint, macos):
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         client.acquire("job", ttl=300, detached=True)
     pid = directory.read_record().pid
     os.kill(pid, signal.SIGSTOP)
@@ -152,14 +153,14 @@ def test_a_node_that_is_alive_but_unreachable_gives_an_error_and_no_second_node(
 
 @pytest.mark.slow
 def test_a_slow_deletion_leaves_the_path_reserved(directory, endpoint):
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         client.acquire("job", ttl=120, detached=True)
     pid = directory.read_record().pid
     try:
         for path in (directory.sockets, directory.sessions, directory.record_file):
             path.rename(directory.path / f"old-{path.name}")
             until(path.exists, "the node puts it back")
-        with lessor.connect(endpoint, request_timeout=60) as client, client.watch("other") as watch:
+        with lessor.connect(endpoint) as client, client.watch("other") as watch:
             watch.next(0.1)
             assert watch._source.feed._subscriber.wait_connected(30_000)
         assert directory.read_record().pid == pid
@@ -180,7 +181,7 @@ def test_a_client_refuses_a_directory_that_is_replaced_while_it_starts_the_node(
         directory.prepare()
         start(*arguments)
 
-    with lessor.connect(endpoint, request_timeout=60, auto_ping=False) as client:
+    with lessor.connect(endpoint, auto_ping=False) as client:
         client.acquire("job").release()
         monkeypatch.setattr(local_node, "_start", replace_and_start)
         directory.stop()
@@ -199,7 +200,7 @@ def test_a_users_files_are_left_alone(directory, endpoint, name):
 
 
 def test_a_holder_loses_its_lease_once_it_finds_the_directory_deleted(directory, endpoint):
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         lease = client.acquire("job", ttl=3600)
         pid = directory.read_record().pid
         directory.path.rename(directory.path.with_name("old"))
@@ -213,7 +214,7 @@ def test_a_long_path_works_and_leaks_no_descriptor(tmp_path, monkeypatch):
     monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "60")
     directory = LocalDirectory(tmp_path.resolve() / ("long" * 40) / "späť")
     try:
-        with lessor.connect(f"local:{directory.path}", request_timeout=60) as client, client.watch("job") as watch:
+        with lessor.connect(f"local:{directory.path}") as client, client.watch("job") as watch:
             client.acquire("job")
             assert watch.next(60).kind == "granted"
             watch.next(0.1)
@@ -240,8 +241,8 @@ def test_macos_reaches_a_long_path_through_a_link_that_it_removes(tmp_path, monk
         take(f"local:{directory.path}")
         (link,) = re.findall(r"listens at ipc://(\S+)/gateway", directory.log_file.read_text())
         ping = [sys.executable, "-m", "lessor", "ping", "--endpoints", f"local:{directory.path}"]
-        paths = os.pathsep.join([str(MACOS), *sys.path])
-        subprocess.run([*ping, "--request-timeout", "60"], env=os.environ | {"PYTHONPATH": paths}, check=True)
+        paths = python_path(MACOS, *sys.path)
+        subprocess.run(ping, env=os.environ | {"PYTHONPATH": paths}, check=True)
         assert Path(link).readlink() == directory.sockets
     finally:
         directory.stop(retire=True)
@@ -253,7 +254,7 @@ def test_git_ignores_the_directory_but_not_a_users_files_in_it(directory, endpoi
         pytest.skip("needs git")
     directory.path.mkdir()
     (directory.path / "app.py").touch()
-    with lessor.connect(endpoint, request_timeout=60) as client, client.lock("job"):
+    with lessor.connect(endpoint) as client, client.lock("job"):
         subprocess.check_call(["git", "init", "-q"], cwd=directory.path)
         assert subprocess.check_output(["git", "status", "--short"], cwd=directory.path, text=True) == "?? app.py\n"
 
@@ -288,7 +289,7 @@ def test_without_sockets_every_port_needs_a_key_that_other_users_cannot_read(dir
 @pytest.mark.slow
 def test_a_client_follows_its_node_from_loopback_to_sockets(directory, endpoint):
     (obstacle := directory.sockets / "gateway").mkdir(parents=True)
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         lease = client.acquire("job", ttl=300)
         obstacle.rmdir()
         directory.stop()

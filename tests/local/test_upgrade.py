@@ -35,7 +35,7 @@ def test_a_client_keeps_its_lease_from_the_old_node_to_the_new_one(directory, en
 
     assert not without_progress(run_old("client.acquire('kept', ttl=3600, detached=True)").stderr)
     assert directory.format_file.read_text() == "1\n"
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         lease = client.acquire("job", ttl=300)
         directory.stop()
         lease.renew()

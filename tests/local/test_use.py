@@ -21,11 +21,12 @@ from lessor.cli.app import main
 from lessor.client.runtime import local_node
 from lessor.transport.local.endpoint import parse_endpoints
 
+from ..support.patience import python_path
 from ..support.waiting import until
 
 TAKE = """
 import lessor
-lessor.configure(request_timeout=60)
+lessor.configure()
 with lessor.lock('job') as lease: print(lease.token, flush=True)
 """
 
@@ -50,7 +51,7 @@ def test_parsing(tmp_path, monkeypatch):
 def test_twenty_processes_start_one_node_which_keeps_none_of_their_pipes(directory, endpoint):
     program = """
 import multiprocessing, os, lessor
-lessor.configure(request_timeout=60)
+lessor.configure()
 lock = lessor.lock
 def take():
     with lock("job") as lease:
@@ -69,7 +70,7 @@ for _ in range(20):
 
 
 def test_leases_keepers_and_watches_survive_a_kill(directory, endpoint):
-    with lessor.connect(endpoint, request_timeout=60) as client, client.watch("other") as watch:
+    with lessor.connect(endpoint) as client, client.watch("other") as watch:
         lease = client.acquire("job", ttl=60, keeper="process", on_lost=lambda _: None)
         os.kill(directory.read_record().pid, signal.SIGKILL)
         assert client.acquire("other").token > lease.token
@@ -89,7 +90,7 @@ def test_the_event_loop_runs_while_the_node_starts(endpoint, monkeypatch):
         start(*arguments)
 
     async def use():
-        async with lessor.aio.connect(endpoint, request_timeout=60) as client:
+        async with lessor.aio.connect(endpoint) as client:
             task = asyncio.ensure_future(client.acquire("job", timeout=0))
             await asyncio.to_thread(entered.wait, 60)
             resumed.set()
@@ -101,7 +102,7 @@ def test_the_event_loop_runs_while_the_node_starts(endpoint, monkeypatch):
 
 @pytest.mark.slow
 def test_the_start_of_the_node_does_not_use_up_a_timeout(directory, endpoint, monkeypatch):
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         client.acquire("taken", ttl=300, detached=True)
     directory.stop()
     start, started_at = local_node._start, []
@@ -114,7 +115,7 @@ def test_the_start_of_the_node_does_not_use_up_a_timeout(directory, endpoint, mo
     monkeypatch.setattr(local_node, "_start", slow_start)
     monkeypatch.setattr("lessor.client.sansio.acquire.RESPONSE_GRACE_MS", 0)
     began = time.monotonic()
-    with lessor.connect(endpoint, request_timeout=60) as client, pytest.raises(lessor.LessorError):
+    with lessor.connect(endpoint) as client, pytest.raises(lessor.LessorError):
         client.acquire("taken", timeout=1)
     assert time.monotonic() - started_at[0] > 0.9
 
@@ -139,9 +140,9 @@ def test_the_node_imports_nothing_of_the_application(directory, endpoint, tmp_pa
     for module in ("secrets", "click", "numpy", "sitecustomize"):  # standard, required, optional and implicit
         (folder / f"{module}.py").write_text("raise SystemExit('imported')")
     monkeypatch.syspath_prepend(folder)
-    monkeypatch.setenv("PYTHONPATH", str(folder))
+    monkeypatch.setenv("PYTHONPATH", python_path(folder))
     monkeypatch.chdir(folder)
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         client.ping()
     assert directory.is_serving()
 
@@ -158,7 +159,7 @@ def test_a_pickled_function_takes_its_directory_along(directory):
     pytest.importorskip("cloudpickle")
     program = """
 import cloudpickle, subprocess, sys, lessor
-lessor.configure("local:my locks", request_timeout=60)
+lessor.configure("local:my locks")
 sent = cloudpickle.dumps(lessor.lock("job")(lambda: None))
 subprocess.run([sys.executable, "-c", f"import pickle; pickle.loads({sent})()"], cwd="elsewhere", check=True)
 """
@@ -181,11 +182,11 @@ def test_uwsgi_can_start_the_node(directory, endpoint, tmp_path):
 @pytest.mark.deep
 def test_the_node_exits_when_idle_but_not_while_a_lease_is_held(directory, endpoint, monkeypatch):
     monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "1")
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         lease = client.acquire("job", ttl=4, detached=True)
     until(lambda: not directory.is_running(), "the node exits")
     assert "idle timeout" in directory.log_file.read_text()
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         assert not client.validate(lease.token)
 
 
@@ -209,7 +210,7 @@ def test_commands(directory, endpoint, tmp_path, monkeypatch, capsys):
 
 
 def test_a_waiter_learns_that_the_directory_was_retired(directory, endpoint):
-    with lessor.connect(endpoint, request_timeout=60) as client, ThreadPoolExecutor(1) as pool:
+    with lessor.connect(endpoint) as client, ThreadPoolExecutor(1) as pool:
         client.acquire("job", ttl=300, detached=True)
         waiter = pool.submit(client.acquire, "job", timeout=120)
         until(client.waiting, "the claim is queued")
@@ -221,7 +222,7 @@ def test_a_waiter_learns_that_the_directory_was_retired(directory, endpoint):
 
 @pytest.mark.slow
 def test_a_waiter_keeps_its_place_while_the_node_cannot_be_started(directory, endpoint, monkeypatch):  # P7
-    with lessor.connect(endpoint, request_timeout=60) as client, ThreadPoolExecutor(1) as pool:
+    with lessor.connect(endpoint) as client, ThreadPoolExecutor(1) as pool:
         lease = client.acquire("job", ttl=300)
         waiter = pool.submit(client.acquire, "job", timeout=120)
         until(client.waiting, "the claim is queued")
@@ -242,11 +243,11 @@ def test_a_waiter_keeps_its_place_while_the_node_cannot_be_started(directory, en
 
 def test_a_failed_start_names_its_cause(directory, endpoint, monkeypatch):
     directory.path.touch()
-    with lessor.connect(endpoint, request_timeout=60) as client, pytest.raises(lessor.KeyRefused, match="not a dir"):
+    with lessor.connect(endpoint) as client, pytest.raises(lessor.KeyRefused, match="not a dir"):
         client.ping()
     directory.path.unlink()
     monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "never")
-    with lessor.connect(endpoint, request_timeout=60) as client, pytest.raises(lessor.KeyRefused, match="IDLE_TIMEOUT"):
+    with lessor.connect(endpoint) as client, pytest.raises(lessor.KeyRefused, match="IDLE_TIMEOUT"):
         client.ping()
 
 
@@ -260,6 +261,6 @@ def test_a_missing_extra_is_named(endpoint, monkeypatch):
 def test_the_node_keeps_none_of_the_applications_secrets(directory, endpoint, monkeypatch):
     for name in ("DATABASE_URL", "LESSOR_ACCESS_TOKEN", "TEMPORAL_API_KEY", "TMPDIR_TOKEN"):
         monkeypatch.setenv(name, "top secret")
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         client.ping()
     assert b"top secret" not in Path(f"/proc/{directory.read_record().pid}/environ").read_bytes()

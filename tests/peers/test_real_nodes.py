@@ -42,6 +42,7 @@ from lessor.core.wire.results import (
 )
 from lessor.testing import Cluster
 
+from ..support.nodes import running_node
 from ..support.waiting import until
 from .wire import Wire
 
@@ -89,7 +90,7 @@ def run(client: lessor.Client, steps: holders.Steps[T]) -> T:
 
 def test_a_session_can_be_resumed_with_its_key_after_its_process_died(tmp_path: Path) -> None:
     """As in YDB, leases and waits carry over. A wrong key is rejected, as are the dead process's requests."""
-    with lessor.embedded(tmp_path) as node:
+    with running_node(tmp_path) as node:
         with Wire(node.endpoints, key("other")).open() as other, Wire(node.endpoints, key("one")).open() as one:
             held = one.execute(claim(write("a")))
             other.execute(claim(write("b")))
@@ -109,7 +110,7 @@ def test_a_session_can_be_resumed_with_its_key_after_its_process_died(tmp_path: 
 
 def test_the_owner_of_a_session_is_notified_when_it_is_taken_over(tmp_path: Path) -> None:
     with (
-        lessor.embedded(tmp_path) as node,
+        running_node(tmp_path) as node,
         Wire(node.endpoints, key("one")).open() as old,
         Wire(node.endpoints, key("one")) as new,
     ):
@@ -123,7 +124,7 @@ def test_the_owner_of_a_session_is_notified_when_it_is_taken_over(tmp_path: Path
 
 
 def test_the_session_of_a_dead_process_ends_at_its_timeout_with_its_leases_and_waits(tmp_path: Path) -> None:
-    with lessor.embedded(tmp_path) as node, Wire(node.endpoints, key("other")).open() as other:
+    with running_node(tmp_path) as node, Wire(node.endpoints, key("other")).open() as other:
         with Wire(node.endpoints, key("dead"), timeout_ms=500).open() as dead:
             dead.execute(claim(write("a"), read("b")))
             session = dead.session
@@ -173,7 +174,7 @@ def test_a_partitioned_leader_does_not_serve_describe(cluster: Cluster) -> None:
 
 def test_a_grant_is_pushed_to_the_waiter(tmp_path: Path) -> None:
     with (
-        lessor.embedded(tmp_path) as node,
+        running_node(tmp_path) as node,
         Wire(node.endpoints, key("one")).open() as one,
         Wire(node.endpoints, key("two")).open() as two,
     ):
@@ -187,10 +188,10 @@ def test_a_grant_is_pushed_to_the_waiter(tmp_path: Path) -> None:
 @contextmanager
 def restarted(first: Callable[[Wire], int], data: Path) -> Iterator[tuple[Wire, int, Embedded]]:
     """Run a setup step, restart the node on the same data directory, and resume the session."""
-    with lessor.embedded(data) as node, Wire(node.endpoints, key("one")).open() as one:
+    with running_node(data) as node, Wire(node.endpoints, key("one")).open() as one:
         found = first(one)
         session = one.session
-    with lessor.embedded(data) as node, Wire(node.endpoints, key("one")) as wire:
+    with running_node(data) as node, Wire(node.endpoints, key("one")) as wire:
         assert isinstance(wire.attach(session, 1), SessionOpened)
         yield wire, found, node
 

@@ -22,12 +22,6 @@ def long_timeouts() -> Iterator[None]:
         yield
 
 
-@pytest.fixture(scope="module")
-def node() -> Iterator[Embedded]:
-    with lessor.embedded() as embedded:
-        yield embedded
-
-
 @pytest.fixture
 def namespace(request: pytest.FixtureRequest) -> str:
     return str(request.node.name)[:200]

@@ -13,6 +13,7 @@ from lessor.core.wire.results import NotHeld
 
 from ..cli.commands import finish, lessor_process
 from ..support.fake_service import World
+from ..support.nodes import running_node
 from ..support.waiting import until
 from .worlds import TTL_MS, disconnect, first_reported_at, has_no_orphans, held, queued, states
 
@@ -35,7 +36,7 @@ def test_consul_kills_the_command_long_after_the_next_grant() -> None:
     """`consul lock` kills its child 90 s after another node has the lock, `lessor lock` before the deadline."""
 
     def is_killed(ttl: str) -> bool:
-        with lessor.embedded() as node:
+        with running_node() as node:
             argv = ("lock", "x", "--endpoints", node.endpoints, "--ttl", ttl, "--grace", "500ms", "--")
             process = lessor_process(*argv, "sh", "-c", "echo go; exec sleep 80", stdout=subprocess.PIPE)
             assert process.stdout is not None

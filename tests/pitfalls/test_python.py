@@ -13,7 +13,6 @@ from lessor.actors.embedded import Embedded
 from lessor.core.wire.commands import Renew
 
 from ..support.fake_service import World
-from ..support.progress import without_progress
 from ..support.project import ROOT
 from ..support.timeouts import timed_out
 from .conftest import Make, Run
@@ -46,7 +45,7 @@ def test_kazoo_and_grpc_hang_after_a_fork(run: Run) -> None:
     assert client.try_acquire("x") is None
 """
     done = run(FORKED.replace("{child}", child.strip()))
-    assert (done.returncode, without_progress(done.stderr)) == (0, "")
+    assert (done.returncode, done.stderr) == (0, "")
 
 
 # --- asyncio ---------------------------------------------------------------------------------------------------------

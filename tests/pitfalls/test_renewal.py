@@ -16,7 +16,6 @@ from lessor.core.wire.requests import Redirect, Request, Response
 from lessor.core.wire.results import TOO_MANY, Failed
 
 from ..support.fake_service import Hop, World
-from ..support.progress import without_progress
 from ..support.timeouts import escalating_timeouts
 from ..support.waiting import until
 from .conftest import Run
@@ -37,7 +36,7 @@ print(lease.held, lease.release())
 def test_dask_loses_its_lease_while_the_task_holds_the_gil(run: Run) -> None:
     """Dask renews its semaphore in the worker's interpreter, so a task that holds the GIL loses its slot."""
     results = (run(f"TTL = {ttl}\n{HOLD_THE_GIL}") for ttl in escalating_timeouts(1.5))
-    assert any((done.stdout.split(), without_progress(done.stderr)) == (["True", "True"], "") for done in results)
+    assert any((done.stdout.split(), done.stderr) == (["True", "True"], "") for done in results)
 
 
 def test_dask_task_continues_after_its_renewals_stopped() -> None:

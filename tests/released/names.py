@@ -15,8 +15,8 @@ import lessor
 from lessor.cli.app import build_parser, main
 from lessor.cli.command_tree import build_command_tree
 
+from ..support.nodes import running_node
 from ..support.sockets import HOST, free_port
-from ..support.upgrades import wait_for_upgrade
 from ..web.conftest import WebClient, run_app
 from ..web.test_following import read_messages
 
@@ -68,18 +68,17 @@ def list_service_names() -> Iterator[str]:
     """Yield the metrics, routes and JSON keys of a node that has one of everything."""
     port = free_port()
     with (
-        lessor.embedded(http_port=port, http_host=HOST) as node,
-        lessor.connect(node.endpoints, request_timeout=60) as client,
+        running_node(http_port=port, http_host=HOST) as node,
+        lessor.connect(node.endpoints) as client,
         run_app(node.endpoints) as web,
     ):
-        wait_for_upgrade([node.endpoints])
         client.create_namespace("reports")
         client.create_semaphore("workers", 4)
         client.pin("x", "auditor")
         client.acquire("x", ttl=600, data=b"shown").write(b"day 5")
         for command in JSON_COMMANDS:
             with redirect_stdout(StringIO()) as output:
-                main([*command.split(), "--json", "--endpoints", node.endpoints, "--request-timeout", "60"])
+                main([*command.split(), "--json", "--endpoints", node.endpoints])
             yield from _list_keys(f"lessor {command}:", json.loads(output.getvalue()))
         for route in JSON_ROUTES:
             yield from _list_keys(f"/api/{route}:", json.loads(web.request("GET", f"/api/{route}")[2]))

@@ -5,6 +5,8 @@ from contextlib import contextmanager
 
 from lessor.testing.local_cluster import LocalCluster
 
+from .upgrades import wait_for_upgrade
+
 
 @contextmanager
 def running_cluster(*options: str) -> Iterator[LocalCluster]:
@@ -14,4 +16,5 @@ def running_cluster(*options: str) -> Iterator[LocalCluster]:
         cluster.wait_for_leader()
         for node in cluster.nodes:
             cluster.wait_until_caught_up(node)
+        wait_for_upgrade(cluster.endpoints.split(","))
         yield cluster

@@ -10,7 +10,7 @@ from .waiting import until
 
 WAITER = """
 import sys, lessor
-client = lessor.connect(sys.argv[1], session_timeout=600, request_timeout=60)
+client = lessor.connect(sys.argv[1], session_timeout=600)
 client.session_ticket()  # or a local directory would end the session with the process
 client.acquire("job", 600)
 """
@@ -20,7 +20,7 @@ def check_killed_waiter_is_passed_over(endpoints):
     def list_claims():
         return client._execute(ListClaims("default", 0, 10)).claims
 
-    with lessor.connect(endpoints, session_timeout=600, request_timeout=60) as client:
+    with lessor.connect(endpoints, session_timeout=600) as client:
         with client.lock("job", 600), subprocess.Popen([sys.executable, "-c", WAITER, endpoints]) as waiter:
             try:
                 until(lambda: len(list_claims()) == 2, "the waiter is queued")

@@ -59,7 +59,7 @@ class Keyed:
     def take(self, name: str = "job", key: str | Path = "alice") -> int:
         """Acquire and release a lease; return its token."""
         file = key if isinstance(key, Path) else self.key(key)
-        with lessor.connect(self.connect_to, key=file, request_timeout=60) as client, client.lock(name) as lease:
+        with lessor.connect(self.connect_to, key=file) as client, client.lock(name) as lease:
             return lease.token
 
 

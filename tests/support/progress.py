@@ -1,6 +1,5 @@
-"""Filters out progress messages, which clients and commands print whenever the machine stalls for a second."""
+"""Filters out the progress messages that `patience.py` does not delay: those of `lessor watch` and of old releases."""
 
-import logging
 import re
 
 _WAITS = re.compile(
@@ -20,8 +19,3 @@ _OUTAGES = re.compile(
 def without_progress(stderr: str) -> str:
     """Return `stderr` without the lines that report a wait or an outage."""
     return _OUTAGES.sub("", _WAITS.sub("", stderr))
-
-
-def messages_without_progress(caplog, level=logging.NOTSET) -> list[str]:
-    """Return the messages that were logged at `level` or above, except those that report a wait."""
-    return [text for _, found, text in caplog.record_tuples if found >= level and not _WAITS.fullmatch(f"{text}\n")]

@@ -25,7 +25,7 @@ class Grants:
         self._thread = threading.Thread(target=self._run)
 
     def _run(self) -> None:
-        with lessor.connect(self.endpoints, request_timeout=30) as client:
+        with lessor.connect(self.endpoints) as client:
             try:
                 while not self._stop.is_set():
                     name = f"{self.prefix}-{len(self.acknowledged)}"
@@ -48,7 +48,7 @@ class Grants:
 
 
 def all_held(endpoints: str) -> dict[str, int]:
-    with lessor.connect(endpoints, request_timeout=30) as client:
+    with lessor.connect(endpoints) as client:
         return {lease.name: lease.token for lease in client.leases()}
 
 

@@ -52,7 +52,7 @@ def processor_s(process: "subprocess.Popen[str]") -> float:
 def test_connected_clients_are_served_when_descriptors_run_short(node: "subprocess.Popen[str]", endpoint: str) -> None:
     raise_fd_limit()  # for the clients, which are in this process
     read_until(node, " leads ")
-    with lessor.connect(endpoint, request_timeout=60) as client, make_context() as context:
+    with lessor.connect(endpoint) as client, make_context() as context:
         lease = client.acquire("held", ttl=60)
         clients: list[Dealer] = [connect_dealer(context, endpoint) for _ in range(CLIENTS)]
         read_until(node, "file descriptors are running out")

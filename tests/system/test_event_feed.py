@@ -61,7 +61,7 @@ def work(client: Client, rng: random.Random) -> None:
 def test_subscribers_of_two_nodes_get_the_same_events_despite_kills(tmp_path: Path) -> None:
     """Each one starts at another revision."""
     rng = random.Random(11)
-    with Cluster(3) as cluster, cluster.client(request_timeout=60) as client:
+    with Cluster(3) as cluster, cluster.client() as client:
         work(client, rng)
         start_revisions = (0, client.revision() // 2)
         both = [

@@ -20,7 +20,7 @@ def test_leases_are_granted_while_the_disk_of_the_leader_hangs(tmp_path: Path) -
     with LocalCluster(3) as cluster:
         for node in cluster.nodes:
             cluster.start(node, env={"PYTHONPATH": path, "DISK_HANGS_WHILE": str(tmp_path / str(node))})
-        with lessor.connect(cluster.endpoints, request_timeout=60, session_timeout=60) as client:
+        with lessor.connect(cluster.endpoints, session_timeout=60) as client:
             for round_ in range(3):
                 leader = cluster.wait_for_leader()
                 client.acquire(f"before{round_}", ttl=600).release()

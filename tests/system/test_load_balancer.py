@@ -66,7 +66,7 @@ def balanced(request, tmp_path, monkeypatch):
 
         def cli(*arguments, check=True):
             settle()
-            command = [sys.executable, "-m", "lessor", *arguments, "--json", "--request-timeout", "30"]
+            command = [sys.executable, "-m", "lessor", *arguments, "--json"]
             environment = os.environ | {"LESSOR_ENDPOINTS": address, "LESSOR_KEY": str(key)}
             return json.loads(subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=check).stdout)
 
@@ -76,7 +76,7 @@ def balanced(request, tmp_path, monkeypatch):
             cli=cli,
             cluster=cluster,
             check=request.param,
-            connect=lambda: stack.enter_context(lessor.connect(address, key=key, request_timeout=30)),
+            connect=lambda: stack.enter_context(lessor.connect(address, key=key)),
         )
 
 

@@ -73,7 +73,7 @@ server = socket.socket(type=socket.SOCK_DGRAM)
 server.bind(("127.0.0.1", 53))  # receives each query, and never responds
 
 import lessor
-with lessor.embedded() as node, lessor.connect(node.endpoints, request_timeout=20) as client:
+with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
     client.acquire("before").release()
     client._connection.run_step(lambda: client._connection._engine._pump._dealer("tcp://node9:7411"))
     assert b"node9" in server.recv(512)

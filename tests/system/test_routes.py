@@ -17,7 +17,7 @@ from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .routes import AT_QUOTA, FORBIDDEN, GRANTED, KEY_REFUSED, LOST, ROUTES, TROUBLE, Caller, Route
 
-pytestmark = pytest.mark.deep
+pytestmark = [pytest.mark.deep, pytest.mark.progress_messages]
 
 SHORT_TTL = 10
 """The shortest that the WebSocket API uses."""
@@ -28,7 +28,7 @@ class Team:
         self._stack, self._cluster, self._capfd, self._directory, self._kind = stack, cluster, capfd, directory, kind
         self.name = kind.__name__.lower()
         self.url = f"lessor://{cluster.endpoints.replace('tcp://', '')}/{self.name}"
-        self.operator = stack.enter_context(lessor.connect(self.url, session_timeout=120, request_timeout=60))
+        self.operator = stack.enter_context(lessor.connect(self.url, session_timeout=120))
         self.publics: list[str] = []
         self.route = self.add_key()
 

@@ -40,7 +40,7 @@ def test_jumps_of_the_wall_clock_have_no_effect(tmp_path_factory: pytest.TempPat
             }
             cluster.start(node, env=environment)
         cluster.wait_for_leader()
-        with lessor.connect(cluster.endpoints, request_timeout=60, session_timeout=60) as client:
+        with lessor.connect(cluster.endpoints, session_timeout=60) as client:
             kept = client.acquire("kept", ttl=30)
             requested_at = time.monotonic()  # before the grant
             short = client.acquire("short", ttl=2, auto_renew=False)
@@ -90,7 +90,7 @@ def test_a_leader_that_stalls_for_five_seconds_loses_no_lease(cluster: LocalClus
 
 def test_an_unrenewed_lease_ends_in_time_although_leaders_are_killed(cluster: LocalCluster) -> None:
     """P3, P4: the lease clock is paused during each change of leader, and continues after it."""
-    with lessor.connect(cluster.endpoints, request_timeout=60, session_timeout=60) as client:
+    with lessor.connect(cluster.endpoints, session_timeout=60) as client:
         started = time.monotonic()
         lease = client.acquire("x", ttl=3, auto_renew=False)
         for _ in range(2):

@@ -26,7 +26,7 @@ from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 
 KINDS = {"lock", "path", "units", "once", "permit", "pool", "pair"}
-PATIENT = {"session_timeout": 600, "request_timeout": 60}
+PATIENT = {"session_timeout": 600}
 PROGRAM = read_program(__file__, "every_wait.py")
 
 

@@ -366,7 +366,7 @@ def test_a_node_that_ends_by_itself_is_reported(monkeypatch: pytest.MonkeyPatch)
 @pytest.mark.parametrize("processes", [False, pytest.param(True, marks=pytest.mark.deep)])
 def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, processes: bool) -> None:
     with Cluster(3 if not processes else 1, processes=processes, secure=True) as cluster:
-        client = cluster.client(request_timeout=60)
+        client = cluster.client()
         lease = client.acquire("job", ttl=60)
         (keyless,) = query_status([cluster.endpoint_of(1)], 60, key="").nodes
         assert "accepts only clients with a key" in keyless.error

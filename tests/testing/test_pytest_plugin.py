@@ -8,9 +8,8 @@ from pathlib import Path
 
 import pytest
 
-import lessor
-
 from ..docs.manual import example
+from ..support.nodes import running_node
 
 pytestmark = pytest.mark.deep
 
@@ -58,7 +57,7 @@ def test_the_documented_example_passes(project: Project) -> None:
 
 @pytest.mark.slow
 def test_the_documented_fixture_keeps_marks_apart_on_a_shared_node(project: Project) -> None:
-    with lessor.embedded() as node:
+    with running_node() as node:
         shared = f"import os\nos.environ['LESSOR_ENDPOINTS'] = {node.endpoints!r}\n"
         counts, output = project.run(shared + example("def own_namespace").text)
     assert counts == {"passed": 2}, output

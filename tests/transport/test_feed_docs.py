@@ -23,6 +23,7 @@ from lessor.transport.security.keys import make_key, read_client_credentials, re
 
 from ..docs.manual import example, page_with
 from ..docs.output import to_pattern
+from ..support.nodes import running_node
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
@@ -155,10 +156,10 @@ def test_the_complete_subscriber_prints_the_events_that_it_missed(
     monkeypatch.setattr(limits, "EVENT_ARCHIVE_BYTES_MAX", 0)
     monkeypatch.delenv("LESSOR_KEY", raising=False)
     output = tmp_path / "output"
-    with lessor.embedded(tmp_path / "data") as small, lessor.connect(small.endpoints) as client:
+    with running_node(tmp_path / "data") as small, lessor.connect(small.endpoints) as client:
         for _ in range(10):
             client.acquire(("jobs", "sync")).release()
-    with lessor.embedded(tmp_path / "data") as small, lessor.connect(small.endpoints) as client:
+    with running_node(tmp_path / "data") as small, lessor.connect(small.endpoints) as client:
         last = client.revision()
         with Service(small.endpoints, client, dict(os.environ)).running(
             output, sys.executable, "-c", COMPLETE, "3", small.endpoints

@@ -12,22 +12,18 @@ import pytest
 import uvicorn
 from websockets.sync.client import ClientConnection, connect
 
-import lessor
 from lessor.core import limits
 from lessor.web import make_app
 from lessor.web.api import tokens
 
 from ..support.sockets import HOST, free_port
 from ..support.timeouts import extended_close_timeouts
-from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 
 
 @pytest.fixture(scope="module")
-def service() -> Iterator[str]:
-    with lessor.embedded() as node:
-        wait_for_upgrade([node.endpoints])
-        yield node.endpoints
+def service(node) -> str:
+    return node.endpoints
 
 
 class WebClient:

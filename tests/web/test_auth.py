@@ -17,7 +17,6 @@ from lessor.web import make_app
 from lessor.web.auth import TOKEN_ENV_VAR, Authenticator, read_token, validate_token
 from lessor.web.dashboard.pages import PAGES
 
-from ..support.progress import messages_without_progress
 from .browser import CHROMIUM, launch_browser
 from .conftest import WebClient, run_app
 
@@ -130,14 +129,14 @@ def test_failed_attempts_are_counted_and_warnings_are_rate_limited(
     with caplog.at_level(logging.WARNING, "lessor.web.access"), run_app(service, access_token=TOKEN) as web:
         assert web.request("GET", "/api/leases")[0] == 401  # a missing token is not a failed attempt
         assert web.request("GET", "/api/leases", headers=BEARER)[0] == 200
-        assert messages_without_progress(caplog) == []
+        assert caplog.messages == []
         assert web.request("GET", "/api/leases", headers=invalid)[0] == 401
         assert web.request("POST", "/login", {"token": "wr0ng-token-of-the-tests"})[0] == 401
         with pytest.raises(InvalidStatus), web.websocket(additional_headers=invalid):
             pass
         monkeypatch.setattr("lessor.web.auth.WARNING_INTERVAL_S", 0.0)
         assert web.request("GET", "/api/leases", headers=invalid)[0] == 401
-    assert messages_without_progress(caplog) == [
+    assert caplog.messages == [
         "invalid access token from 127.0.0.1; failed attempts since startup: 1",
         "invalid access token from 127.0.0.1; failed attempts since startup: 4",
     ]

@@ -34,9 +34,9 @@ from lessor.core.wire.inspection import Search
 from lessor.web.api import events
 
 from ..cli.commands import finish, lessor_process
+from ..support.nodes import running_node
 from ..support.sockets import HOST
 from ..support.tiers import mostly_slow
-from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .conftest import WebClient, run_app
 from .helpers import call_api
@@ -182,14 +182,17 @@ def test_the_python_client_sees_everything(web: WebClient, service: str) -> None
 
 
 def test_it_explains_the_wait_that_it_causes() -> None:
-    with ThreadPoolExecutor() as executor, lessor.embedded() as node, run_app(node.endpoints) as web:
-        wait_for_upgrade([node.endpoints])
-        with lessor.connect(node.endpoints) as client:
-            client.acquire(lessor.read(*READY_PATH), None)
-            executor.submit(client.acquire, lessor.write(), None)
-            (waiter,) = until(lambda: get(web, "leases")["leases"] or None, "the claim waits")
-            assert [one["name"] for one in get(web, f"claims/{waiter['claim']}/blockers")["blockers"]] == [".ready"]
-            assert [lane["name"] for lane in get(web, "timeline")["lanes"]] == ["", ".ready"]
+    with (
+        ThreadPoolExecutor() as executor,
+        running_node() as node,
+        run_app(node.endpoints) as web,
+        lessor.connect(node.endpoints) as client,
+    ):
+        client.acquire(lessor.read(*READY_PATH), None)
+        executor.submit(client.acquire, lessor.write(), None)
+        (waiter,) = until(lambda: get(web, "leases")["leases"] or None, "the claim waits")
+        assert [one["name"] for one in get(web, f"claims/{waiter['claim']}/blockers")["blockers"]] == [".ready"]
+        assert [lane["name"] for lane in get(web, "timeline")["lanes"]] == ["", ".ready"]
 
 
 @pytest.mark.parametrize(
@@ -199,11 +202,10 @@ def test_it_explains_the_wait_that_it_causes() -> None:
 def test_a_lock_that_lessor_would_not_take_is_listed(capfd, namespace: str, path: tuple[str, ...]) -> None:
     with (
         ThreadPoolExecutor() as executor,
-        lessor.embedded() as node,
+        running_node() as node,
         run_app(node.endpoints) as web,
         lessor.connect(node.endpoints, namespace) as client,
     ):
-        wait_for_upgrade([node.endpoints])
         lease = client.acquire(lessor.write(*path), None, holder="ann")
         assert (get(web, "leases")["total"], get(web, "overview")["held"]) == (1, 1)
         assert '"ann"' in run_cli("ls --all", node.endpoints, capfd)

@@ -23,7 +23,6 @@ from lessor.core.extras import explain_install
 from lessor.web.clients import ClientPool
 
 from ..cli.commands import CliResult, finish, lessor_process, read_until, run_main
-from ..support.progress import without_progress
 from ..support.sockets import HOST, free_port
 from .conftest import WebClient
 from .helpers import acquire_lock, run_web_process
@@ -39,7 +38,7 @@ def test_a_signal_stops_the_server_cleanly_and_its_locks_stay_held(service: str,
         token = acquire_lock(client)
         process.send_signal(signum)
         result = finish(process)
-        assert (result.code, result.out, without_progress(result.err)) == (exit_codes.OK, "", "")
+        assert (result.code, result.out, result.err) == (exit_codes.OK, "", "")
     with lessor.connect(service, "ended") as operator:
         assert [lease.token for lease in operator.describe("x")] == [token]
         operator.release(token)
@@ -182,7 +181,7 @@ def test_open_event_streams_do_not_delay_shutdown(service: str) -> None:
         process.send_signal(signal.SIGTERM)
         assert re.fullmatch(rb"event: checkpoint\ndata:.*\n\n", response.read())
         result = finish(process)
-        assert (result.code, result.out, without_progress(result.err)) == (exit_codes.OK, "", "")
+        assert (result.code, result.out, result.err) == (exit_codes.OK, "", "")
 
 
 def test_idle_connections_outlast_those_of_balancers(

@@ -19,6 +19,7 @@ from lessor.web.dashboard.pages import PAGES
 from ..support.crashed import crash_while_holding_and_waiting
 from ..support.keyed import keyed
 from ..support.names import ESCAPED_NAME, UNICODE_NAME
+from ..support.nodes import running_node
 from ..support.project import ROOT, SETUPTOOLS
 from ..support.waiting import until
 from .browser import CHROMIUM, CONTROL, SHIFT, Page, launch_browser
@@ -712,7 +713,7 @@ def test_an_outage_is_announced_and_old_data_is_marked(page: Page, service: str,
 
 @pytest.mark.deep
 def test_a_crashed_client_is_shown_as_unresponsive(page: Page) -> None:
-    with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
+    with running_node() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
         crash_while_holding_and_waiting(client, node.endpoints, session_timeout=600)
         page.open(f"http://{web.address}/lock?path=crashed&why={client.leases()[-1].claim}")
         page.wait_for(".chain", "any 2 of 2 names", "its client is unresponsive", "unresponsive for")

@@ -28,7 +28,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Keyed]:
 
 @pytest.fixture
 def operator(cluster: Keyed) -> Iterator[lessor.Client]:
-    with lessor.connect(cluster.connect_to, key=cluster.key("alice"), request_timeout=60) as client:
+    with lessor.connect(cluster.connect_to, key=cluster.key("alice")) as client:
         yield client
 
 

@@ -23,6 +23,7 @@ from lessor.web.api.key_records import KeyRecords
 from lessor.web.api.tokens import LeasesByToken
 from lessor.web.clients import ClientPool
 
+from ..support.nodes import running_node
 from ..support.sockets import HOST
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
@@ -370,7 +371,7 @@ def test_only_old_keys_of_ended_grants_are_deleted(monkeypatch: pytest.MonkeyPat
         await KeyRecords(clients).sweep(WEB_NAMESPACE)
         await clients.close()
 
-    with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
+    with running_node() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
         held = post(web, "held", BODY | {"name": "y"})[1]["token"]
         client.release(post(web, "ended")[1]["token"])
         asyncio.run(sweep(node.endpoints))
@@ -387,7 +388,7 @@ def test_a_key_is_refused_only_while_the_table_is_full_of_held_leases(monkeypatc
     monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_MAX", 1)
     monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_KEPT", 0)
     monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0.05)
-    with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
+    with running_node() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
         token = post(web, "first")[1]["token"]
         assert post(web, "first")[0] == 201
         until(lambda: post(web, "second")[0] == 503, "the limit is enforced")
@@ -419,7 +420,7 @@ def test_the_count_of_an_idle_namespace_is_forgotten(monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr(KeyRecords, "sweep", note_and_sweep)
     monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0.05)
-    with lessor.embedded() as node, run_app(node.endpoints) as web:
+    with running_node() as node, run_app(node.endpoints) as web:
         for key in ("first", "second"):
             instances.clear()
             web.request("DELETE", f"/api/leases/{post(web, key)[1]['token']}")
@@ -428,7 +429,7 @@ def test_the_count_of_an_idle_namespace_is_forgotten(monkeypatch: pytest.MonkeyP
 
 @pytest.mark.slow
 def test_a_short_maximum_ttl_in_the_key_namespace_does_no_harm() -> None:
-    with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
+    with running_node() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
         client.create_namespace(WEB_NAMESPACE, ttl_max=1)
         assert post(web, "key")[0] == 201
 
@@ -453,7 +454,7 @@ def sweep_records(ages_s: list[float], sweepers: int = 1) -> list[int]:
     async def sweep_together(endpoints: str) -> None:
         await asyncio.gather(*[sweep(endpoints) for _ in range(sweepers)])
 
-    with lessor.embedded() as node, lessor.connect(node.endpoints, WEB_NAMESPACE) as client:
+    with running_node() as node, lessor.connect(node.endpoints, WEB_NAMESPACE) as client:
         with client.lock(lessor.write()) as lease:
             for path, data in FOREIGN_REGISTERS.items():
                 lease.write(data, path)

@@ -277,7 +277,7 @@ def test_locks_outlive_the_web_server_for_their_abandon_timeout(
 )
 def test_many_connections_get_a_lock_in_the_order_of_their_ids(serve, service, monkeypatch, connections: int) -> None:
     # The node shares this process's GIL with two threads per connection, so it can be silent for a long time.
-    monkeypatch.setattr("lessor.web.clients.connect", partial(lessor.aio.connect, request_timeout=60))
+    monkeypatch.setattr("lessor.web.clients.connect", partial(lessor.aio.connect))
     with ExitStack() as stack:
         web = stack.enter_context(serve(service))
         clients = [stack.enter_context(web.websocket(ZERO_TIMEOUT)) for _ in range(connections)]
@@ -316,7 +316,7 @@ def test_locks_and_queue_positions_survive_leader_failover(
     serve: Callable[..., "AbstractContextManager[WebClient]"], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # On a slow machine, an election can take longer than the default timeouts.
-    connect = partial(lessor.aio.connect, request_timeout=60, session_timeout=120)
+    connect = partial(lessor.aio.connect, session_timeout=120)
     monkeypatch.setattr("lessor.web.clients.connect", connect)
     with Cluster(3) as cluster, serve(cluster.endpoints) as web, web.websocket() as holder, web.websocket() as waiter:
         assert lock(holder, ("write", ["x"])) == "acquired"

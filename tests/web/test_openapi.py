@@ -52,7 +52,6 @@ def test_the_api_conforms_to_its_spec(service: str, tmp_path: Path, monkeypatch:
         "--seed": "1",
         "--max-examples": "15",
         "--phases": "fuzzing",
-        "--request-timeout": "60",
         "--suppress-health-check": "all",
         "--exclude-path": "/api/events",  # the response never ends
         # The schema cannot express every rejection: unprintable names, `name` together with `path`, a reused key.

@@ -19,6 +19,7 @@ from lessor.cli.app import main
 from lessor.cli.commands.top.poller import ClusterPoller
 
 from ..cli.commands import finish, lessor_process, serving
+from ..support.nodes import running_node
 from ..support.sockets import free_endpoints, free_port
 from ..support.tiers import mostly_slow
 from ..support.upgrades import wait_for_upgrade
@@ -46,16 +47,15 @@ def restored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Restored]:
     """A restored cluster that has granted and released "x", and has been restarted since."""
     directory = tmp_path_factory.mktemp("restored")
     backup = str(directory / "backup")
-    with lessor.embedded(directory / "old") as old, lessor.connect(old.endpoints) as client:
-        wait_for_upgrade([old.endpoints])
+    with running_node(directory / "old") as old, lessor.connect(old.endpoints) as client:
         run_lessor("backup", backup, "--endpoints", old.endpoints)
         client.acquire("x").release()
         seen = client.revision()
     options = ("--cluster", "1=tcp://127.0.0.1:1", "--into", str(directory / "new"), "--longest-lease", "0", "--json")
     start = json.loads(run_lessor("restore", backup, *options))["tokens_above"]
-    with lessor.embedded(directory / "new" / "node1") as new, lessor.connect(new.endpoints) as client:
+    with running_node(directory / "new" / "node1") as new, lessor.connect(new.endpoints) as client:
         client.acquire("x").release()
-    with lessor.embedded(directory / "new" / "node1") as new:
+    with running_node(directory / "new" / "node1") as new:
         yield Restored(new.endpoints, seen, start)
 
 
@@ -131,7 +131,7 @@ def test_the_documented_subscriber_reports_a_reset(restored: Restored, since: in
 
 def grant(endpoint: str, count: int) -> int:
     """Grant and release "x" this often, and return the latest revision."""
-    with lessor.connect(endpoint, request_timeout=60) as client:
+    with lessor.connect(endpoint) as client:
         for _ in range(count):
             client.acquire("x").release()
         return client.revision()
@@ -140,7 +140,7 @@ def grant(endpoint: str, count: int) -> int:
 @pytest.mark.slow
 def test_a_watch_reports_a_new_cluster_whose_revisions_have_passed_its_own(tmp_path: Path) -> None:
     endpoints = free_endpoints(1)
-    with lessor.connect(endpoints[1], request_timeout=60) as client:
+    with lessor.connect(endpoints[1]) as client:
         watch = client.watch("x", since=0)
         with Node(NodeConfig(1, endpoints, tmp_path / "old")).start():
             wait_for_upgrade([endpoints[1]])

@@ -22,7 +22,6 @@ def isolated(tmp_path, monkeypatch):
         monkeypatch.delenv(name)
     monkeypatch.setenv("LOCALAPPDATA", str(tmp_path / "AppData"))
     monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "60")  # in case the test run is killed
-    monkeypatch.setenv("LESSOR_REQUEST_TIMEOUT", "60")  # the first request waits for the node to start
 
 
 @pytest.fixture

@@ -42,7 +42,7 @@ def test_the_clock_is_fine_enough_for_deadlines():
 @pytest.mark.parametrize("loop", ["ProactorEventLoop", "SelectorEventLoop"])
 def test_the_asyncio_client_works_on_both_loops(node, loop):
     async def main():
-        async with lessor.aio.connect(node.endpoints, request_timeout=WAIT_S) as client, client.watch("a") as watch:
+        async with lessor.aio.connect(node.endpoints) as client, client.watch("a") as watch:
             event = asyncio.create_task(watch.next())
             async with client.lock("a") as lease:
                 waiter = asyncio.create_task(client.acquire("a"))
@@ -55,7 +55,7 @@ def test_the_asyncio_client_works_on_both_loops(node, loop):
 
 def test_the_blocking_client_runs_jobs_and_watches(node):
     endpoints = node.endpoints.replace("127.0.0.1", "localhost")
-    with lessor.connect(endpoints, request_timeout=WAIT_S) as client, client.watch("b") as watch:
+    with lessor.connect(endpoints) as client, client.watch("b") as watch:
         assert watch.next(timeout=0.6) is None
         assert client.singleton("b")(lambda: lessor.recipes.job_lease().token)() == next(watch).token
 
@@ -78,7 +78,7 @@ def test_a_lost_holder_stops_whatever_its_main_thread_is_doing(node, start, acti
         handler += "; import lessor.client.runtime.windows_signals as module; module.HANDLER_TIMEOUT_S = 3600"
     holder = start(*PYTHON, HOLD.format(action=action, handler=handler, wait=wait), node.endpoints)
     token = int(holder.stdout.readline())
-    with lessor.connect(node.endpoints, request_timeout=WAIT_S) as client:
+    with lessor.connect(node.endpoints) as client:
         client.acquire("waits for nothing")  # a round trip, during which the holder enters its wait
         client.break_lease(token, "for a test")
     output, errors = holder.communicate(timeout=WAIT_S)
@@ -111,7 +111,7 @@ with lessor.connect(sys.argv[1]) as client, client.lock("mine") as lease:
     except KeyboardInterrupt:
         print("interrupted")
 """
-    with lessor.connect(node.endpoints, request_timeout=WAIT_S) as client, client.lock("job"):
+    with lessor.connect(node.endpoints) as client, client.lock("job"):
         process = start(*PYTHON, with_ctrl_c(program), node.endpoints)
         read_until(process.stdout, "waiting")
         for _ in range(20):

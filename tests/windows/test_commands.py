@@ -11,7 +11,6 @@ import lessor
 from lessor.cli.app import COMMAND_MODULES, main
 from lessor.transport.ports import reserve_base_port
 
-from ..support.progress import without_progress
 from .programs import LESSOR, PYTHON, WAIT_S, press_ctrl_c, read_until, run, with_ctrl_c
 
 INTERRUPTIBLE = (*PYTHON, with_ctrl_c("from lessor.cli.main import main; sys.exit(main())"))
@@ -57,7 +56,6 @@ REFUSED = [
 def node(monkeypatch):
     with lessor.embedded() as node:
         monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
-        monkeypatch.setenv("LESSOR_REQUEST_TIMEOUT", str(WAIT_S))
         node.wait_ready(WAIT_S)
         yield node
 
@@ -124,7 +122,7 @@ def test_a_development_server_stops_on_ctrl_c_and_deletes_its_data(start, tmp_pa
     with reserve_base_port() as port:
         server = start(*INTERRUPTIBLE, "serve", "--dev", "--port", str(port))
         read_until(server.stdout, "$env:LESSOR_ENDPOINTS")
-    with lessor.connect(f"127.0.0.1:{port}", request_timeout=WAIT_S) as client, client.lock("job"):
+    with lessor.connect(f"127.0.0.1:{port}") as client, client.lock("job"):
         assert list(temporary.iterdir())
     status, output = press_ctrl_c(server, signal)
     assert status == 0, output
@@ -132,7 +130,7 @@ def test_a_development_server_stops_on_ctrl_c_and_deletes_its_data(start, tmp_pa
 
 
 def test_a_killed_development_server_restarts_with_its_lease(start):
-    with reserve_base_port() as port, lessor.connect(f"127.0.0.1:{port}", request_timeout=WAIT_S) as client:
+    with reserve_base_port() as port, lessor.connect(f"127.0.0.1:{port}") as client:
         command = (LESSOR, "serve", "--dev", "--port", str(port), "--data", "data")
         server = start(*command)
         lease = client.acquire("job", ttl=300)
@@ -148,7 +146,7 @@ def test_hold_and_watch_run_until_ctrl_c(node, start):
     hold = start(*INTERRUPTIBLE, "hold", "job")
     read_until(hold.stdout, "holding")
     status, output = press_ctrl_c(hold)
-    assert (status, without_progress(output)) == (0, "released 'job'\n")
+    assert (status, output) == (0, "released 'job'\n")
     assert json.loads(read_until(watch.stdout, "released"))["kind"] == "released"
     assert press_ctrl_c(watch)[0] in (0, 130)
 

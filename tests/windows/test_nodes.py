@@ -68,7 +68,7 @@ def test_parallel_test_workers_share_a_node():
 
 
 def test_a_lease_survives_the_crash_of_lessor_node(lessor_node):
-    lease = lessor_node.client(request_timeout=WAIT_S).acquire("job", ttl=300)
+    lease = lessor_node.client().acquire("job", ttl=300)
     lessor_node.kill(1)
     lessor_node.restart(1)
     lease.renew()

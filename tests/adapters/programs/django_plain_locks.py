@@ -24,7 +24,7 @@ settings.configure(
     INSTALLED_APPS=["lessor.adapters.django"],
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}, "placeholder": {}},
     DATABASE_ROUTERS=[Router()],
-    LESSOR={"ENDPOINTS": sys.argv[1], "NAMESPACE": "shop", "REQUEST_TIMEOUT": 60},
+    LESSOR={"ENDPOINTS": sys.argv[1], "NAMESPACE": "shop"},
 )
 django.setup()
 with lessor.lock("report") as lease:

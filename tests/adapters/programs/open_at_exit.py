@@ -18,7 +18,7 @@ def finish():
     print(action)
 
 
-lessor.configure(endpoints, namespace, session_timeout=600, request_timeout=60)
+lessor.configure(endpoints, namespace, session_timeout=600)
 if framework == "django":
     import django
     from django.conf import settings

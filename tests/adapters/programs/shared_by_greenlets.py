@@ -8,7 +8,7 @@ import gevent.event
 import lessor
 
 framework, endpoints = sys.argv[1:]
-lessor.configure(endpoints, request_timeout=60)
+lessor.configure(endpoints)
 
 if framework == "django":
     import django

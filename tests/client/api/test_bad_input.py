@@ -14,6 +14,7 @@ from lessor import BadRequest, recipes
 from lessor.client.aio.connection import AsyncConnection
 from lessor.client.sync.connection import BlockingConnection
 
+from ...support.nodes import running_node
 from ...support.tiers import mostly_slow
 
 ENDPOINT = "tcp://127.0.0.1:7411"
@@ -130,7 +131,7 @@ def test_an_embedded_service_refuses_an_invalid_directory(
 
 def test_revoke_refuses_an_empty_holder() -> None:
     """P6: revoking for the holder "" used to end any lease."""
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
         token = client.claim("x", "somebody", 30)
         with pytest.raises(BadRequest, match="must not be empty"):
             client.revoke("x", "")
@@ -189,7 +190,7 @@ def test_singleton_accepts_any_callable_of_the_right_kind() -> None:
 @pytest.mark.parametrize("api", ["blocking", "asyncio"])
 def test_updating_a_lease_with_none_is_refused(api: str) -> None:
     """None used to count as no change, and the lease then showed None as its data."""
-    with lessor.embedded() as node:
+    with running_node() as node:
 
         async def scenario() -> None:
             async with lessor.aio.connect(node.endpoints) as client:

@@ -10,8 +10,6 @@ import pytest
 
 import lessor
 
-from ...support.upgrades import wait_for_upgrade
-
 asgiref = pytest.importorskip("asgiref.sync")
 celery = pytest.importorskip("celery")
 django = pytest.importorskip("django.utils.decorators")
@@ -148,7 +146,6 @@ def test_a_callable_is_guarded_or_refused_with_advice(node, client, decorator, i
         result = KINDS[kind][0]((LEASES | LIMITS)[decorator](other if is_async else client))(key=kind)
         return "".join(result) if isinstance(result, Generator) else runner.run(finish(result))
 
-    wait_for_upgrade([node.endpoints])
     with asyncio.Runner() as runner:
         other = lessor.aio.connect(node.endpoints, client.namespace)
         for kind, (_, *outcomes) in KINDS.items():

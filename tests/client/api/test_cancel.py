@@ -10,6 +10,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
+from ...support.nodes import running_node
 from ...support.tiers import mostly_slow
 from ..loops import Client, until
 
@@ -120,7 +121,7 @@ async def close_client(client: Client) -> None:
 def test_cancelling_at_any_await_leaves_nothing_behind(
     body: Callable[[Client], Coroutine[Any, Any, None]], moment: str
 ) -> None:
-    with lessor.embedded() as node:
+    with running_node() as node:
         number = 0
         while asyncio.run(cancelled_at(node, body, number, moment)) > number:
             number += 1

@@ -11,15 +11,9 @@ from lessor.cli import app
 from lessor.cli.commands.lock import acquire, claim
 from lessor.client.aio import connection
 
-from ...support.upgrades import wait_for_upgrade
 from ...support.waiting import until
 from ..loops import run_with_client
 from ..marking_calls import MARKING_CALLS, list_marks
-
-
-@pytest.fixture(autouse=True, scope="module")
-def upgraded(node):
-    wait_for_upgrade([node.endpoints])
 
 
 @pytest.mark.parametrize("kind", MARKING_CALLS)

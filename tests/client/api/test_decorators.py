@@ -15,6 +15,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 from lessor.recipes import SKIPPED
 
+from ...support.nodes import running_node
 from ...support.tiers import mostly_slow
 from ...support.waiting import until
 from ..loops import Client, run_with_client
@@ -134,7 +135,7 @@ def test_a_coroutine_wrapper_of_a_plain_function_is_accepted(node: Embedded, cli
 
 
 def test_a_job_that_loses_the_cluster_while_it_waits_fails_instead_of_being_skipped() -> None:  # P9
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client, pytest.MonkeyPatch.context() as patched:
+    with running_node() as node, lessor.connect(node.endpoints) as client, pytest.MonkeyPatch.context() as patched:
         patched.setattr("lessor.client.sync.connection.CLOSE_TIMEOUT_MS", 100)
         client.acquire("job", ttl=600)
         for timeout in (1, 10, 60):  # a stalled machine may time out before the job is seen in the queue

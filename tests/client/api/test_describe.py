@@ -5,6 +5,7 @@ import threading
 
 import lessor
 
+from ...support.nodes import running_node
 from ...support.waiting import until
 
 DATA = bytes(60_000)
@@ -17,7 +18,7 @@ def wait_until_closed(client: lessor.Client) -> None:
 
 
 def test_describe_returns_a_queue_larger_than_one_response() -> None:
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
         held = client.acquire("x", data=DATA)
         other = client.acquire("y", data=DATA)
         for _ in range(12):
@@ -30,7 +31,7 @@ def test_describe_returns_a_queue_larger_than_one_response() -> None:
 
 
 def test_describe_returns_overlapping_claims_beyond_the_first_response() -> None:
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
         above = client.acquire(lessor.read("x"), data=DATA)
         below = [client.acquire(lessor.read("x", "1", str(index)), data=DATA) for index in range(6)]
         on_path = [client.acquire(lessor.read("x", "1"), data=DATA) for _ in range(6)]

@@ -8,6 +8,6 @@ import lessor
 def test_neither_a_client_nor_a_node_draws_from_the_global_generator():
     before = random.getstate()
     with lessor.embedded() as node:
-        with lessor.connect(node.endpoints, request_timeout=60) as client, client.lock("x", ttl=600):
+        with lessor.connect(node.endpoints) as client, client.lock("x", ttl=600):
             pass
         assert random.getstate() == before

@@ -14,9 +14,8 @@ from ...support.waiting import until
 
 
 @pytest.fixture(scope="module")
-def endpoints() -> Iterator[str]:
-    with lessor.embedded() as node:
-        yield node.endpoints
+def endpoints(node) -> str:
+    return node.endpoints
 
 
 @pytest.fixture

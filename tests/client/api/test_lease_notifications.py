@@ -14,6 +14,7 @@ from lessor.actors.embedded import Embedded
 from lessor.client import clock, ticket
 from lessor.client.sansio import held_leases
 
+from ...support.nodes import running_node
 from ...support.shortages import refuse_thread
 from ...support.timeouts import Stopwatch, escalating_timeouts, outlives
 from ...support.waiting import until
@@ -28,7 +29,7 @@ def test_callbacks_run_in_their_own_thread_in_order(monkeypatch: pytest.MonkeyPa
 
     def is_notified_of_both(ttl: float) -> bool:
         notifications: list[tuple[LeaseState, str]] = []
-        with lessor.embedded() as other, lessor.connect(other.endpoints) as other_client:
+        with running_node() as other, lessor.connect(other.endpoints) as other_client:
             lease = other_client.acquire("x", ttl=ttl)
             lease.on_change(lambda _, state: notifications.append((state, threading.current_thread().name)))
             other.stop()

@@ -223,7 +223,7 @@ class Transactions(Api):
 def observer(node, client, monkeypatch):
     """Point the default client at the test's namespace, and return another client of it."""
     monkeypatch.setattr(settings, "_configured", None)
-    lessor.configure(node.endpoints, client.namespace, request_timeout=60)
+    lessor.configure(node.endpoints, client.namespace)
     yield client
     client_ref._pool.clear()
 

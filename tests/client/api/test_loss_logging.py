@@ -104,7 +104,7 @@ def test_a_mass_loss_is_summarized(losses):
 
 def test_a_holder_that_meets_an_empty_server_names_the_likely_cause(tmp_path, caplog, losses):  # P3
     endpoints = free_endpoints(1)
-    with lessor.connect(endpoints[1], request_timeout=60, session_timeout=120) as client:
+    with lessor.connect(endpoints[1], session_timeout=120) as client:
         with Node(NodeConfig(1, endpoints, tmp_path / "old")).start():
             wait_for_upgrade([endpoints[1]])
             client.acquire("payouts", ttl=600)
@@ -120,7 +120,7 @@ def test_a_holder_that_meets_an_empty_server_names_the_likely_cause(tmp_path, ca
 @pytest.mark.slow
 def test_the_manual_shows_what_a_holder_logs_when_it_meets_an_empty_server(tmp_path, caplog, losses):
     endpoints = free_endpoints(1)
-    with lessor.connect(endpoints[1], request_timeout=60, session_timeout=120) as client:
+    with lessor.connect(endpoints[1], session_timeout=120) as client:
         with Node(NodeConfig(1, endpoints, tmp_path / "old")).start():
             wait_for_upgrade([endpoints[1]])
             client.acquire("payouts", ttl=600)
@@ -134,7 +134,7 @@ def test_the_manual_shows_what_a_holder_logs_when_it_meets_an_empty_server(tmp_p
 @pytest.mark.slow
 def test_a_holder_whose_renewals_fail_says_why(tmp_path, losses):
     endpoints = free_endpoints(1)
-    with lessor.connect(endpoints[1], request_timeout=60) as client:
+    with lessor.connect(endpoints[1]) as client:
         with Node(NodeConfig(1, endpoints, tmp_path)).start():
             lease = client.acquire("x", ttl=3)
         (line,) = until(losses, "the loss is logged")

@@ -13,6 +13,7 @@ from lessor.client.states import LeaseState
 from lessor.core.wire.commands import Ping
 
 from ...support.fake_service import FakeClient, World
+from ...support.nodes import running_node
 from ...support.timeouts import escalating_timeouts
 from ...support.waiting import until
 from ..loops import until as until_awaited
@@ -75,7 +76,7 @@ def test_a_client_that_waits_for_a_lease_needs_no_manual_pings() -> None:
 
 def test_a_client_is_notified_that_its_session_was_taken_over() -> None:
     notifications: list[tuple[str, str]] = []
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
         client.on_session_end(lambda why: notifications.append((why, threading.current_thread().name)))
         with lessor.connect(node.endpoints, session=client.session_ticket()) as other:
             other.ping()
@@ -109,7 +110,7 @@ def test_a_task_is_notified_in_its_event_loop_but_not_after_close() -> None:
         assert not notifications.is_set()
 
     *shorter, longest = escalating_timeouts(0.5)
-    with lessor.embedded() as node:
+    with running_node() as node:
         for timeout in shorter:
             with suppress(Unavailable):  # the machine stalled, and the session ended before its first ping
                 return asyncio.run(use(node.endpoints, timeout))

@@ -390,7 +390,7 @@ async def test_on_old_nodes_no_work_runs_but_workers_get_their_tasks(api, monkey
 
 @pytest.mark.slow
 def test_they_work_in_a_local_directory(tmp_path):
-    with lessor.connect(f"local:{tmp_path}", request_timeout=60) as client:
+    with lessor.connect(f"local:{tmp_path}") as client:
         functions = [decorator(lambda: "ran") for decorator in list_decorators(client)]
         assert [function() for function in (*functions, functions[0])] == ["ran", "ran", "ran", SKIPPED]
 

@@ -180,7 +180,7 @@ def get_amount(amount):
 
 
 def test_a_pickled_decorator_replays_in_a_local_directory(tmp_path):
-    with lessor.connect(f"local:{tmp_path}", request_timeout=60) as client:
+    with lessor.connect(f"local:{tmp_path}") as client:
         once = client.once(get_amount, keep="1h", replay=True, fingerprint=get_amount)
         assert once(lambda amount: [amount])("5") == ["5"]
         copy = pickle.loads(pickle.dumps(once))
@@ -190,7 +190,7 @@ def test_a_pickled_decorator_replays_in_a_local_directory(tmp_path):
 
 OLD_NODE = """
 import pickle, sys, lessor
-with lessor.embedded() as node, lessor.connect(node.endpoints, request_timeout=60) as client:
+with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
     print(node.endpoints, pickle.dumps(client.once("x", keep="1h")).hex(), flush=True)
     for line in sys.stdin:
         try:
@@ -204,7 +204,7 @@ with lessor.embedded() as node, lessor.connect(node.endpoints, request_timeout=6
 def test_release_0_8_0_shares_plain_decorators_and_refuses_the_options_before_any_work(old):
     with start_old(old, "-c", OLD_NODE) as process:
         endpoints, pickled = process.stdout.readline().split()
-        with lessor.connect(endpoints, request_timeout=60) as client:
+        with lessor.connect(endpoints) as client:
             theirs = pickle.loads(bytes.fromhex(pickled))
             theirs._client = client._ref()
             for expected in ("ran", SKIPPED):

@@ -10,6 +10,7 @@ import pytest
 
 import lessor
 
+from ...support.nodes import running_node
 from ...support.tiers import mostly_slow
 
 
@@ -43,7 +44,7 @@ def test_try_lock_hides_no_error_of_its_block(client):
 @pytest.mark.parametrize("timeout", [0, 0.05])
 @pytest.mark.parametrize("connected", [False, True])
 def test_try_lock_does_not_report_an_outage_as_taken(timeout, connected):
-    with lessor.embedded() as stopped:
+    with running_node() as stopped:
         lessor.configure(stopped.endpoints, request_timeout=0.2)
         if connected:
             lessor.default_client().ping(60)

@@ -170,7 +170,7 @@ def test_a_current_node_is_not_reported_as_old(client, caplog):
 def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_any_work(old, caplog):
     warn_about_old_nodes.cache_clear()
     with start_old(old, "-c", OLD_NODE) as process:
-        with lessor.connect(process.stdout.readline().split()[0], request_timeout=60) as client:
+        with lessor.connect(process.stdout.readline().split()[0]) as client:
             for timeout in (0, None):
                 both = hourly(client, "a", 1, timeout=timeout) & hourly(client, "b", 1, timeout=timeout)
                 with pytest.raises(lessor.ClusterTooOld, match=r"0\.9\.0"), both:
@@ -188,14 +188,14 @@ def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_an
 @pytest.mark.slow
 def test_each_old_cluster_is_reported_once_whichever_clients_use_it(old, caplog):
     async def use(endpoints):
-        async with lessor.aio.connect(endpoints, request_timeout=60) as client, hourly(client, "a", 9):
+        async with lessor.aio.connect(endpoints) as client, hourly(client, "a", 9):
             pass
 
     warn_about_old_nodes.cache_clear()
     with start_old(old, "-c", OLD_NODE) as first, start_old(old, "-c", OLD_NODE) as second:
         for process in (first, second):
             asyncio.run(use(endpoints := process.stdout.readline().split()[0]))
-            with lessor.connect(endpoints, request_timeout=60) as client, hourly(client, "a", 9):
+            with lessor.connect(endpoints) as client, hourly(client, "a", 9):
                 assert caplog.text.count(f"enforced on {endpoints}, but") == 1
         for process in (first, second):
             process.communicate("", timeout=120)

@@ -108,7 +108,7 @@ def test_a_wait_for_a_pool_takes_part_in_deadlock_detection(node, client):
         with own.lock("gpu"), own.lock("disk", timeout=60):
             pass
 
-    own = lessor.connect(node.endpoints, client.namespace, detect_deadlocks=True, request_timeout=60)
+    own = lessor.connect(node.endpoints, client.namespace, detect_deadlocks=True)
     with own, ThreadPoolExecutor(1) as threads, own.lock("disk"):
         threads.submit(take_in_reverse)
         until(lambda: count_waiters(client), "the other thread waits")
@@ -159,7 +159,7 @@ def test_a_released_node_gives_one_name_and_refuses_two(old):
     program = "import lessor, sys\nwith lessor.embedded() as node: print(node.endpoints, flush=True); sys.stdin.read()"
     with (
         start_old(old, "-c", program) as process,
-        lessor.connect(process.stdout.readline().strip(), request_timeout=60) as client,
+        lessor.connect(process.stdout.readline().strip()) as client,
     ):
         with pytest.raises(ClusterTooOld):
             use(client.lock_any(GPUS, count=2))

@@ -8,6 +8,8 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
+from ...support.nodes import running_node
+
 
 def test_a_hundred_leases_are_renewed_in_one_packet(client: lessor.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     leases = [client.acquire(f"name {number}", ttl=60, auto_renew=False) for number in range(100)]
@@ -60,7 +62,7 @@ def test_ping_needs_a_responsive_service(client: lessor.Client, monkeypatch: pyt
     assert client.ping(timeout=60) < 60
     with pytest.raises(lessor.BadRequest, match="timeout"):
         client.ping(timeout=0)
-    with lessor.embedded() as gone:
+    with running_node() as gone:
         late = lessor.connect(gone.endpoints)
         assert late.ping() < 60
     with pytest.raises(lessor.Unavailable):

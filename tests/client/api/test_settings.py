@@ -15,7 +15,6 @@ from lessor.cli.app import main
 from lessor.client.shared import settings
 from lessor.client.shared.client import Options, SessionOptions
 
-from ...support.progress import messages_without_progress
 from ...support.tiers import mostly_slow
 
 
@@ -67,12 +66,6 @@ def url(node, monkeypatch):
     return node.endpoints.replace("tcp://", "lessor://") + "/shop"
 
 
-@pytest.fixture(scope="module")
-def node():
-    with lessor.embedded() as node:
-        yield node
-
-
 DEFAULTS = [FOLLOW[0], FOLLOW[1], *JOBS, lambda _: lessor.default_client()]
 CLIENTS = [lessor.connect, lessor.Client, lessor.aio.connect, lessor.aio.Client]
 
@@ -90,7 +83,7 @@ def test_whatever_finds_the_cluster_finds_the_namespace(url, monkeypatch, caplog
     assert lessor.connect([url]).namespace == "shop"
     with settings.use_test_cluster(url.removesuffix("/shop").replace("lessor:", "tcp:"), ""):
         assert {entry(None).namespace for entry in DEFAULTS} == {"shop"}
-    assert not messages_without_progress(caplog)
+    assert not caplog.messages
 
 
 def test_a_list_of_nodes_keeps_the_namespace_of_the_variable(url, node, monkeypatch, tmp_path, caplog):
@@ -98,7 +91,7 @@ def test_a_list_of_nodes_keeps_the_namespace_of_the_variable(url, node, monkeypa
     for endpoints in (node.endpoints, url.removesuffix("/shop")):
         lessor.configure(endpoints)
         assert {entry(None).namespace for entry in DEFAULTS} == {"shop"}
-    assert not messages_without_progress(caplog)
+    assert not caplog.messages
     lessor.configure(f"local:{tmp_path}")
     assert lessor.default_client().namespace == "default"
 
@@ -215,7 +208,7 @@ def test_configuring_other_options_keeps_the_locks_where_they_are(url, monkeypat
     assert (lease.namespace, lease.holder) == ("shop", "second")
     lessor.configure(namespace="other")
     assert lock(None).namespace == "other"
-    assert not messages_without_progress(caplog)
+    assert not caplog.messages
     lessor.configure("tcp://127.0.0.1:2")
     assert "dropped the namespace 'other'" in caplog.text
 

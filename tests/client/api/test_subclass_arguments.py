@@ -9,6 +9,8 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
+from ...support.nodes import running_node
+
 
 def as_enum(value: Any) -> Any:
     """Return a member of an enum whose `str` and `format` are not its value."""
@@ -76,7 +78,7 @@ def use_everything(node: Embedded, v: Callable[[Any], Any]) -> list[Any]:
 
 
 def visible(convert: Callable[[Any], Any]) -> list[str]:
-    with lessor.embedded() as node:
+    with running_node() as node:
         return [repr(each) for each in use_everything(node, convert)]
 
 

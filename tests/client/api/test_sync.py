@@ -23,7 +23,6 @@ from lessor.client.sync.engine import Engine
 from lessor.core.wire.commands import Release
 
 from ...support.children import default_signal_handling, read_program
-from ...support.progress import without_progress
 from ...support.sockets import free_port
 from ...support.timeouts import Stopwatch, escalating_timeouts, outlives, timed_out
 from ...support.waiting import until
@@ -373,7 +372,7 @@ def test_a_closed_client_refuses_every_call(make: Callable[..., Client], *, used
 
 
 def test_close_fails_a_call_to_an_unreachable_service() -> None:
-    client = lessor.connect(unused_endpoint(), request_timeout=60)
+    client = lessor.connect(unused_endpoint())
     calls = in_thread(lambda: client.describe("x"))
     until(client._connection.protocol._requests.list_pending, "it has sent the request")
     client.close()
@@ -446,7 +445,7 @@ LEFT_OPEN = """
 import sys, threading
 import lessor
 
-client = lessor.connect(sys.argv[1], "left open", session_timeout=0.5, request_timeout=60)
+client = lessor.connect(sys.argv[1], "left open", session_timeout=0.5)
 lease = client.acquire("x", ttl=None)
 threading.Thread(target=lambda: client.acquire("x"), daemon=True).start()
 print(lease.token, flush=True)
@@ -463,7 +462,7 @@ def run(program: str, *arguments: str) -> str:
             check=False,
             env={**os.environ, "PYTHONFAULTHANDLER": "1"},
         )
-    assert (ended.returncode, without_progress(ended.stderr)) == (0, "")
+    assert (ended.returncode, ended.stderr) == (0, "")
     return ended.stdout
 
 

@@ -22,6 +22,7 @@ from lessor.client.sync.connection import BlockingConnection
 from lessor.core import limits
 from lessor.core.wire.commands import Transact
 
+from ...support.nodes import running_node
 from ...support.tiers import mostly_slow
 from ...support.waiting import until
 
@@ -209,7 +210,7 @@ async def scenario(endpoints: str, example: Callable[[Any], Any]) -> None:
 
 @pytest.mark.parametrize("module", mostly_slow(EXAMPLES))
 def test_the_docstring_examples_run(module: str) -> None:
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
 
         def run(example: Callable[[Any], Any]) -> None:
             asyncio.run(scenario(node.endpoints, example))
@@ -257,7 +258,7 @@ def members(module: Any) -> Iterator[Any]:
 
 def test_acquire_with_timeout_zero_raises_acquire_timeout() -> None:
     """P9: like `--timeout 0` of the command."""
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
         held = client.acquire("x", timeout=0)
         with pytest.raises(lessor.AcquireTimeout) as refused:
             client.acquire("x", timeout=0)
@@ -266,7 +267,7 @@ def test_acquire_with_timeout_zero_raises_acquire_timeout() -> None:
 
 
 def test_another_client_can_release_by_token() -> None:
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as one, lessor.connect(node.endpoints) as other:
+    with running_node() as node, lessor.connect(node.endpoints) as one, lessor.connect(node.endpoints) as other:
         lease = one.acquire("x", detached=True)
         assert other.release(lease.token)
         assert not other.release(lease.token)
@@ -285,7 +286,7 @@ def test_a_lock_lost_during_its_block_raises_lease_lost(
     error: type[Exception] | None, expected: type[Exception]
 ) -> None:
     """P8: `with` raises LeaseLost when the lease was lost meanwhile, but keeps an error of the body."""
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client, pytest.raises(expected):  # noqa: SIM117
+    with running_node() as node, lessor.connect(node.endpoints) as client, pytest.raises(expected):  # noqa: SIM117
         with client.lock("x", ttl=0.2, auto_renew=False) as lease:
             work_until_lost(lease, error)
 
@@ -365,7 +366,7 @@ def test_seconds_are_converted_to_exact_milliseconds() -> None:
 
 
 def test_a_lock_of_names_from_an_iterator_can_be_entered_twice() -> None:
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
         lock = client.lock(lessor.write(name) for name in ("a", "b"))
         for _ in range(2):
             with lock as lease:
@@ -395,7 +396,7 @@ def test_with_on_a_closed_client_fails_at_once() -> None:
 
 def test_with_on_an_ended_lease_raises_lease_lost() -> None:
     """P8: otherwise the body would run without the lease."""
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
         released, broken = client.acquire("x"), client.acquire("y")
         released.release()
         client.break_lease(broken.token, "for a test")
@@ -416,7 +417,7 @@ def test_with_on_an_ended_lease_raises_lease_lost() -> None:
 
 
 def test_client_release_accepts_a_lease_or_a_token() -> None:
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
         lease = client.acquire("x")
         assert client.release(lease)
         assert (lease.state, client.describe("x")) == (lessor.LeaseState.RELEASED, [])

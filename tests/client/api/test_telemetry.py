@@ -11,6 +11,7 @@ import pytest
 import lessor
 from lessor.client.shared import telemetry
 
+from ...support.nodes import running_node
 from ...support.waiting import until
 
 
@@ -104,7 +105,7 @@ def test_waits_that_fail_say_why(otel):
                 await asyncio.wait_for(lessor.aio.default_client().acquire("x"), 0.05)
 
     asyncio.run(main())
-    with lessor.embedded() as stopped:
+    with running_node() as stopped:
         unreachable = lessor.connect(stopped.endpoints, request_timeout=0.1)
     with unreachable, pytest.raises(lessor.Unavailable):
         unreachable.try_acquire("x")

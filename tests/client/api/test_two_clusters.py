@@ -50,7 +50,7 @@ def test_lock_reports_two_clusters(nodes: list[Node], tmp_path: Path, capfd: pyt
 
 
 def test_a_client_recovers_when_one_cluster_stops(nodes: list[Node]) -> None:
-    with lessor.connect([node.endpoints for node in nodes], request_timeout=60) as client:
+    with lessor.connect([node.endpoints for node in nodes]) as client:
 
         def acquired() -> bool:
             try:
@@ -69,7 +69,7 @@ def test_the_asyncio_client_closes_the_connections_of_its_probes(tmp_path: Path)
 
     async def use(leader: str) -> None:
         ordered = sorted(endpoints.values(), key=lambda endpoint: endpoint != leader)
-        async with lessor.aio.connect(ordered, request_timeout=60) as client:
+        async with lessor.aio.connect(ordered) as client:
             for name in "xy":
                 assert (await client.acquire(name)).held
             engine = client._connection._ensure_engine()
@@ -90,11 +90,11 @@ def test_two_servers_behind_one_name_grant_nothing(api: str, tmp_path: Path, mon
     name, addresses = f"tcp://locks.test:{port}", [f"tcp://{host}:{port}" for host in hosts]
 
     async def acquire_with_asyncio() -> None:
-        async with lessor.aio.connect(name, request_timeout=60) as client:
+        async with lessor.aio.connect(name) as client:
             await client.acquire("x")
 
     def acquire() -> None:
-        with lessor.connect(name, request_timeout=60) as client:
+        with lessor.connect(name) as client:
             client.acquire("x")
 
     with ExitStack() as stack:
@@ -120,7 +120,7 @@ def test_a_holder_hears_of_a_second_server_in_the_other_address_family(
         for index, host in enumerate(hosts):
             config = NodeConfig(1, {1: ""}, tmp_path / str(index), bind=host, bind_port=port, counters_above=10**15)
             stack.enter_context(Node(config)).start()
-        client = stack.enter_context(lessor.connect(f"tcp://locks.test:{port}", request_timeout=60))
+        client = stack.enter_context(lessor.connect(f"tcp://locks.test:{port}"))
         try:
             client.acquire("x", ttl=600)
         except lessor.Unavailable as error:  # the machine has stalled until the comparison

@@ -14,6 +14,7 @@ from lessor.fencing import resource_of
 
 from ...support.keyed import keyed
 from ...support.names import ESCAPED_NAME, UNICODE_NAME
+from ...support.nodes import running_node
 from ...support.releases import import_release
 from ...support.sockets import free_endpoints
 from ...support.tiers import mostly_slow
@@ -37,11 +38,11 @@ def test_names_are_exact(client):
 
 def test_the_first_request_of_a_new_cluster_may_have_such_a_name():
     async def main(endpoints):
-        async with lessor.aio.connect(endpoints, request_timeout=60) as client, client.lock(PATH) as lease:
+        async with lessor.aio.connect(endpoints) as client, client.lock(PATH) as lease:
             assert lease.path == PATH
             assert await client.try_acquire("upload") is None
 
-    with lessor.embedded() as node:
+    with running_node() as node:
         asyncio.run(main(node.endpoints))
 
 
@@ -88,7 +89,7 @@ def test_messages_escape_the_name(client):
 
 def test_a_right_covers_exactly_its_name(tmp_path):
     with keyed(tmp_path, 1) as cluster:
-        with lessor.connect(cluster.connect_to, key=cluster.key("alice"), request_timeout=60) as operator:
+        with lessor.connect(cluster.connect_to, key=cluster.key("alice")) as operator:
             key = cluster.make_unknown_key("carol")
             public = key.with_suffix(".pub").read_text().split()[0]
             operator.allow_key("carol", public, right="hold", namespace="default", under=UNICODE_NAME)
@@ -129,7 +130,7 @@ def test_the_name_is_rejected_until_the_last_older_node_is_replaced(release, tmp
     with ExitStack() as stack:
         for node in (1, 2):
             stack.enter_context(Node(NodeConfig(node, endpoints, tmp_path / str(node)))).start()
-        client = stack.enter_context(lessor.connect(list(endpoints.values()), request_timeout=60))
+        client = stack.enter_context(lessor.connect(list(endpoints.values())))
         with old.Node(old.NodeConfig(3, endpoints, tmp_path / "3")) as old_node:
             old_node.start()
             client.acquire("plain").release()

@@ -17,6 +17,8 @@ from lessor.core.wire.commands import OpenSession, Operation, Ping
 from ...support.sockets import free_port
 from ...support.waiting import until
 
+pytestmark = pytest.mark.progress_messages
+
 REQUEST = OpenSession(b"", 1, "", "")
 
 

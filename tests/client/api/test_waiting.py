@@ -8,6 +8,7 @@ import lessor
 from lessor.core.limits import CLAIMS_PER_PING_MAX
 
 from ...support.fake_service import World
+from ...support.nodes import running_node
 from ...support.waiting import until
 from ..loops import until as until_awaited
 
@@ -18,7 +19,7 @@ def positions(queue: list[lessor.Waiting]) -> list[tuple[str, int, int]]:
 
 def test_waiting_shows_how_many_waiters_are_ahead_and_updates() -> None:
     """P7: holders and waiters for other names are not counted."""
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as other, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as other, lessor.connect(node.endpoints) as client:
         held = [other.acquire(name) for name in "xy"]
         assert other.waiting() == client.waiting() == []
         with ThreadPoolExecutor() as pool:
@@ -64,7 +65,7 @@ def test_waiting_works_in_the_asyncio_client() -> None:
                 held = await wait
             assert await client.waiting() == []
 
-    with lessor.embedded() as node:
+    with running_node() as node:
         asyncio.run(scenario(node.endpoints))
 
 

@@ -20,10 +20,10 @@ from lessor.core.limits import EVENT_PAGE_MAX, LIST_SEARCH_MAX
 from lessor.core.wire.events import DATA_CHANGED, DELETED, OWNERS_CHANGED, Event
 from lessor.testing import Cluster
 
+from ...support.nodes import running_node
 from ...support.platforms import needs_linux
 from ...support.sockets import free_port
 from ...support.tiers import mostly_slow
-from ...support.upgrades import wait_for_upgrade
 from ...support.waiting import until
 from ..loops import Body, run_with_client
 
@@ -399,11 +399,11 @@ def test_watching_from_a_huge_revision_does_not_stop_the_node(client: lessor.Cli
 
 def test_events_survive_a_restart_of_the_node(tmp_path: Path) -> None:
     port = free_port()
-    with lessor.embedded(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
+    with running_node(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
         client.acquire("x").release()
         with client.watch("x", since=0) as watch:
             before = next_events(watch, 2)
-    with lessor.embedded(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
+    with running_node(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
         client.acquire("x").release()
         with client.watch("x", since=0) as watch:
             assert next_events(watch, 2) == before
@@ -415,11 +415,11 @@ def test_discarded_events_are_reported_as_missed(tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(limits, "EVENTS_RETAINED", 4)
     monkeypatch.setattr(limits, "EVENT_ARCHIVE_BYTES_MAX", 0)
     port = free_port()
-    with lessor.embedded(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
+    with running_node(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
         for _ in range(4):
             client.acquire("x").release()
         last = client.revision()
-    with lessor.embedded(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
+    with running_node(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
         now = client.revision()
         assert now > last, "the session of the first client has ended"
         with client.watch("x", since=1) as watch:
@@ -430,8 +430,7 @@ def test_discarded_events_are_reported_as_missed(tmp_path: Path, monkeypatch: py
 def test_a_watch_resumes_from_the_archive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Only old renewals are left out, and they are no gap."""
     port = free_port()
-    with lessor.embedded(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
-        wait_for_upgrade([node.endpoints])
+    with running_node(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
         for _ in range(4):
             lease = client.acquire("x", 600, auto_renew=False)
             for _ in range(5):
@@ -439,7 +438,7 @@ def test_a_watch_resumes_from_the_archive(tmp_path: Path, monkeypatch: pytest.Mo
             lease.release()
     monkeypatch.setattr(limits, "EVENTS_RETAINED", 4)  # not earlier: the archive starts only with the first save
     with (
-        lessor.embedded(tmp_path, port) as node,
+        running_node(tmp_path, port) as node,
         lessor.connect(node.endpoints) as client,
         client.watch("x", since=0) as watch,
     ):
@@ -449,7 +448,7 @@ def test_a_watch_resumes_from_the_archive(tmp_path: Path, monkeypatch: pytest.Mo
 @pytest.mark.deep
 def test_a_watch_survives_a_leaders_death_and_restarts() -> None:
     """Each grant of a name that is acquired repeatedly appears once and in order."""
-    with Cluster(3) as cluster, cluster.client(request_timeout=60) as client, cluster.client() as reader:
+    with Cluster(3) as cluster, cluster.client() as client, cluster.client() as reader:
         with reader.watch("x") as watch:
             tokens = [acquire_and_release(client)]
             killed = cluster.kill_leader()

@@ -34,7 +34,7 @@ def service() -> Iterator[Cluster]:
 
 @pytest.fixture
 def client(service: Cluster) -> Iterator[lessor.Client]:
-    with lessor.connect(service.endpoints, request_timeout=60) as client:
+    with lessor.connect(service.endpoints) as client:
         yield client
 
 
@@ -53,7 +53,7 @@ def test_the_run_after_an_outage_starts_once(service: Cluster, client: lessor.Cl
 
 def test_an_asyncio_run_after_an_outage_starts(service: Cluster, wall: WallClock) -> None:
     async def main() -> None:
-        async with lessor.aio.connect(service.endpoints, request_timeout=60) as client:
+        async with lessor.aio.connect(service.endpoints) as client:
 
             @client.singleton("job", min_hold=HOUR)
             async def job() -> bool:

@@ -22,21 +22,17 @@ from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
 from lessor.recipes import SKIPPED, singleton
 
-from ...support.upgrades import wait_for_upgrade
-
 HOUR_MS = 3_600_000
 
 
 @pytest.fixture(scope="module")
-def endpoints():
-    with lessor.embedded() as node:
-        wait_for_upgrade([node.endpoints])
-        yield node.endpoints
+def endpoints(node) -> str:
+    return node.endpoints
 
 
 @pytest.fixture
 def client(endpoints, request):
-    with lessor.connect(endpoints, f"n{id(request.node)}", request_timeout=60) as client:
+    with lessor.connect(endpoints, f"n{id(request.node)}") as client:
         yield client
 
 
@@ -153,7 +149,7 @@ def test_a_full_quota_is_an_error_and_does_not_use_up_the_period(client):
 
 def test_both_apis_share_a_period_however_it_is_spelled(client, endpoints):
     async def main():
-        async with lessor.aio.connect(endpoints, client.namespace, request_timeout=60) as other:
+        async with lessor.aio.connect(endpoints, client.namespace) as other:
             job = lessor.recipes.aio.singleton(lambda: "job", client=other, every=3600)(asyncio.sleep)
             return await job(0, "ran"), await job(0, "ran")
 
@@ -172,7 +168,7 @@ def has_started(request, client, endpoints, monkeypatch):
     """Calls the hourly job through one entry point, and returns whether it ran."""
 
     async def in_asyncio():
-        async with lessor.aio.connect(endpoints, client.namespace, request_timeout=60) as other:
+        async with lessor.aio.connect(endpoints, client.namespace) as other:
             return await other.singleton(lambda: "job", every="1h", ttl=600)(asyncio.sleep)(0, "ran")
 
     monkeypatch.setattr(supervisor, "ProcessTree", Mock())  # a real one would make this process adopt orphans

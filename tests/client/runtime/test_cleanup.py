@@ -16,7 +16,7 @@ from lessor.actors.embedded import Embedded
 from lessor.client.sansio.records import Acquire
 
 from ...support.children import WARNINGS_AS_ERRORS, read_program
-from ...support.progress import without_progress
+from ...support.nodes import running_node
 from ...support.sockets import free_port
 from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
 from ...support.waiting import until
@@ -43,7 +43,7 @@ def run_with_normal_exit(program: str, *arguments: str) -> str:
         check=False,
         env={**os.environ, "PYTHONFAULTHANDLER": "1"},
     )
-    assert (ended.returncode, without_progress(ended.stderr)) == (0, "")
+    assert (ended.returncode, ended.stderr) == (0, "")
     return ended.stdout.strip()
 
 
@@ -394,7 +394,7 @@ print(time.monotonic() - began)
 @pytest.mark.deep
 @pytest.mark.parametrize("program", [LEFT_OPEN, LEFT_OPEN_IN_A_LOOP], ids=["blocking", "asyncio"])
 def test_a_program_whose_service_is_gone_exits_within_seconds(program: str) -> None:
-    with lessor.embedded() as node:
+    with running_node() as node:
         output = run_with_normal_exit(program + GONE, node.endpoints, "gone", f"tcp://127.0.0.1:{free_port()}")
     assert 0.9 < float(output) < 9, "and not as long as a request"
 
@@ -415,7 +415,7 @@ for client in clients:
 
 @pytest.mark.deep
 def test_many_asyncio_clients_whose_service_is_gone_end_in_parallel() -> None:
-    with lessor.embedded() as node:
+    with running_node() as node:
         output = run_with_normal_exit(MANY_LEFT_OPEN + GONE, node.endpoints, "gone", f"tcp://127.0.0.1:{free_port()}")
     assert 0.9 < float(output) < 15, "and not a second for each"
 

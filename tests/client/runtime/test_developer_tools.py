@@ -23,11 +23,11 @@ BOTH_CLIENTS = """
 import asyncio, threading, lessor
 
 async def main():
-    async with lessor.aio.connect(request_timeout=60) as client, client.lock("tools") as lease:
+    async with lessor.aio.connect() as client, client.lock("tools") as lease:
         print("asyncio", lease.held)
 
 asyncio.run(main())
-with lessor.connect(request_timeout=60) as client:
+with lessor.connect() as client:
     called = threading.Event()
     lease = client.acquire("tools", on_lost=lambda *_: called.set())
     print("blocking", lease.held)
@@ -37,7 +37,7 @@ with lessor.connect(request_timeout=60) as client:
 
 BLOCKING_BREAKPOINT = """
 import lessor
-with lessor.connect(request_timeout=60) as client, client.lock("paused", ttl=15) as lease:
+with lessor.connect() as client, client.lock("paused", ttl=15) as lease:
     breakpoint()
     print("held", lease.held, flush=True)
 """
@@ -45,7 +45,7 @@ with lessor.connect(request_timeout=60) as client, client.lock("paused", ttl=15)
 ASYNCIO_BREAKPOINT = """
 import asyncio, lessor
 async def main():
-    async with lessor.aio.connect(request_timeout=60) as client:
+    async with lessor.aio.connect() as client:
         async with client.lock("paused", ttl=15, keeper="process") as lease:
             breakpoint()
             print("held", lease.held, flush=True)
@@ -159,7 +159,7 @@ def check_both_clients(process: "subprocess.Popen[str]") -> None:
 
 
 def wait_for_a_renewal(node: Embedded) -> None:
-    with lessor.connect(node.endpoints, request_timeout=60) as client:
+    with lessor.connect(node.endpoints) as client:
         paused_at = client.describe("paused")[0].held_for
 
         def is_renewed() -> bool:

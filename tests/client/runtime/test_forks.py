@@ -9,7 +9,6 @@ import pytest
 from lessor.actors.embedded import Embedded
 
 from ...support.platforms import needs_linux
-from ...support.progress import without_progress
 from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
 
 pytestmark = pytest.mark.deep
@@ -34,7 +33,7 @@ sys.setswitchinterval(600)
 """
 
 BLOCKING = """
-client = lessor.connect(request_timeout=60)
+client = lessor.connect()
 lock = client.lock("parent", ttl=600)
 lock.acquire()
 lease, watch = lock.lease, client.watch("child").__enter__()
@@ -86,7 +85,7 @@ FIRST_USES = {
 
 ASYNCIO = """
 runner = asyncio.Runner()
-client = lessor.aio.connect(request_timeout=60)
+client = lessor.aio.connect()
 lease = runner.run(client.acquire("asyncio parent", ttl=600))
 
 async def locks():
@@ -112,7 +111,7 @@ def printed(program: str, node: Embedded) -> list[str]:
     command = [sys.executable, "-c", EXTEND_CLOSE_TIMEOUTS + PREAMBLE + program]
     environment = os.environ | {"LESSOR_ENDPOINTS": node.endpoints}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=200, check=False)
-    assert (without_progress(done.stderr), done.returncode) == ("", 0)
+    assert (done.stderr, done.returncode) == ("", 0)
     return done.stdout.split()
 
 

@@ -255,7 +255,7 @@ def test_only_a_release_by_the_collector_is_logged(
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_collected_client_names_the_leases_that_it_releases(node, client, caplog, is_async):
     async def hold(name, **options):
-        own = (lessor.aio if is_async else lessor).connect(node.endpoints, client.namespace, request_timeout=60)
+        own = (lessor.aio if is_async else lessor).connect(node.endpoints, client.namespace)
         lease = own.acquire(name, ttl=600, **options)
         if is_async:
             await lease

@@ -14,8 +14,6 @@ import lessor
 from lessor.actors.embedded import Embedded
 from lessor.transport.local.directory import LocalDirectory
 
-from ...support.progress import without_progress
-
 PROGRAM = Path(__file__).parent / "programs" / "greenlets.py"
 
 SCENARIOS = [
@@ -71,7 +69,7 @@ def test_native_threads_create_no_hub(node: Embedded, tmp_path: Path, library: s
 )
 def test_greenlets_share_a_client(node: Embedded, mode: str) -> None:
     done = run(str(PROGRAM), mode, *SCENARIOS, endpoints=node.endpoints.replace("127.0.0.1", "localhost"))
-    assert (without_progress(done.stderr), done.stdout.split(), done.returncode) == ("", SCENARIOS, 0)
+    assert (done.stderr, done.stdout.split(), done.returncode) == ("", SCENARIOS, 0)
 
 
 @pytest.mark.deep

@@ -4,7 +4,6 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -42,9 +41,8 @@ PIDFD_OPEN, MEMFD_CREATE = 434, 319
 
 
 @pytest.fixture(scope="module")
-def service() -> Iterator[str]:
-    with lessor.embedded() as node:
-        yield node.endpoints
+def service(node) -> str:
+    return node.endpoints
 
 
 def result(*command: str, **settings: object) -> str:

@@ -20,8 +20,6 @@ from lessor.actors.embedded import Embedded
 from lessor.client.shared import feed
 
 from ...support.children import read_program
-from ...support.progress import without_progress
-from ...support.upgrades import wait_for_upgrade
 from ...support.waiting import until
 from ..marking_calls import MARKING_CALLS, list_marks
 
@@ -217,7 +215,6 @@ def test_ctrl_c_at_any_point_before_the_work_leaves_no_mark(node: Embedded, clie
     def work() -> None:
         sys.settrace(None)
 
-    wait_for_upgrade([node.endpoints])
     call = MARKING_CALLS[kind](client)(work)
     client.ping()
     for at in itertools.count(1):
@@ -303,6 +300,6 @@ def test_a_program_whose_jobs_hit_their_time_limit_can_keep_taking_the_lock(node
         [sys.executable, "-c", TIMED, node.endpoints], capture_output=True, text=True, timeout=200, check=False
     )
     skipped_exit = "because its block was garbage collected"
-    assert [line for line in without_progress(ended.stderr).splitlines() if skipped_exit not in line] == []
+    assert [line for line in ended.stderr.splitlines() if skipped_exit not in line] == []
     assert ended.returncode == 0
     assert int(ended.stdout) > 0

@@ -14,6 +14,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
+from ...support.nodes import running_node
 from ...support.processes import has_process_exited
 from ...support.timeouts import escalating_timeouts
 from ...support.waiting import until
@@ -21,13 +22,13 @@ from ...support.waiting import until
 
 @pytest.fixture
 def node() -> Iterator[Embedded]:
-    with lessor.embedded() as embedded:
+    with running_node() as embedded:
         yield embedded
 
 
 @pytest.fixture
 def observer(node: Embedded) -> Iterator[lessor.Client]:
-    with lessor.connect(node.endpoints, "kept", request_timeout=30) as client:
+    with lessor.connect(node.endpoints, "kept") as client:
         yield client
 
 

@@ -12,8 +12,6 @@ import pytest
 from lessor.actors.embedded import Embedded
 from lessor.transport import waker
 
-from ...support.progress import without_progress
-
 PROGRAM = Path(__file__).parent / "programs" / "platforms.py"
 
 
@@ -28,7 +26,7 @@ def test_both_clients_work(node: Embedded) -> None:
         timeout=200,
         check=False,
     )
-    assert [line for line in without_progress(done.stderr).splitlines() if "terminating this process" not in line] == []
+    assert [line for line in done.stderr.splitlines() if "terminating this process" not in line] == []
     assert done.stdout.splitlines() == ["asyncio", "blocking", "keeper", "terminate"]
     assert done.returncode == -signal.SIGKILL
 

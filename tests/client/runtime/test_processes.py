@@ -16,7 +16,6 @@ import lessor
 from lessor.actors.embedded import Embedded
 
 from ...support.children import WARNINGS_AS_ERRORS
-from ...support.progress import without_progress
 from ...support.tiers import mostly_slow
 from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
 
@@ -44,7 +43,7 @@ def run(program: str, observer: lessor.Client, tmp_path: Path) -> str:
             "IN": observer.namespace,
         },
     )
-    assert (ended.returncode, without_progress(ended.stderr)) == (0, "")
+    assert (ended.returncode, ended.stderr) == (0, "")
     return ended.stdout.strip()
 
 

@@ -21,6 +21,7 @@ from lessor.platforms import native
 from lessor.platforms.fd_limits import NoDescriptors
 from lessor.transport import sockets
 
+from ...support.nodes import running_node
 from ...support.shortages import Panic, refuse_thread
 
 START = "_start_joinable_thread" if hasattr(threading, "_start_joinable_thread") else "_start_new_thread"
@@ -44,7 +45,7 @@ class Shortage:
 
 def test_the_first_request_waits_for_free_descriptors(monkeypatch: pytest.MonkeyPatch) -> None:
     shortage = Shortage(monkeypatch)
-    with lessor.embedded() as node, lessor.connect(node.endpoints, request_timeout=60) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
         shortage.left = 5
         with client.lock("job", ttl=60, timeout=60) as lease:
             assert lease.held
@@ -53,7 +54,7 @@ def test_the_first_request_waits_for_free_descriptors(monkeypatch: pytest.Monkey
 
 def test_a_timeout_for_lack_of_descriptors_names_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     shortage = Shortage(monkeypatch)
-    with lessor.embedded() as node, lessor.connect(node.endpoints, request_timeout=0.5) as client:
+    with running_node() as node, lessor.connect(node.endpoints, request_timeout=0.5) as client:
         shortage.left = 10**9
         with pytest.raises(lessor.Unavailable, match="no file descriptors left") as raised:
             client.describe("job")
@@ -67,7 +68,7 @@ def test_a_client_whose_thread_cannot_start_works_later_and_closes_quietly(
 ) -> None:
     """A container may limit the number of threads."""
 
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+    with running_node() as node, lessor.connect(node.endpoints) as client:
         with monkeypatch.context() as patched:
             patched.setattr(threading, START, refuse_thread)
             patched.setattr(native, "start_bare_thread", refuse_thread)

@@ -5,9 +5,9 @@ import os
 
 import lessor
 
-client = lessor.connect(request_timeout=60)
+client = lessor.connect()
 masters = client.acquire("master", ttl=600)
-async_client = lessor.aio.connect(request_timeout=60)
+async_client = lessor.aio.connect()
 
 
 def report(lease):

@@ -17,7 +17,7 @@ settings.configure(
     DEBUG=True,
     INSTALLED_APPS=["lessor.adapters.django"],
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}},
-    LESSOR={"REQUEST_TIMEOUT": 60, "SESSION_TIMEOUT": 60},
+    LESSOR={"SESSION_TIMEOUT": 60},
 )
 application = get_wsgi_application()
 folders = dict.fromkeys(("data_folder_in", "data_folder_out", "control_folder"), "broker")

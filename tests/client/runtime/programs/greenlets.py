@@ -35,7 +35,7 @@ else:
 import lessor  # noqa: E402 - the order is what the modes differ in
 
 logging.getLogger("lessor.client.shared.loss_log").disabled = True  # it loses leases on purpose
-client = lessor.connect(namespace=MODE, request_timeout=WAIT_S)
+client = lessor.connect(namespace=MODE)
 
 
 def result(greenlet: Any) -> Any:

@@ -43,9 +43,9 @@ def report(hub, *args, create=Hub.__init__, **kwargs):
 
 Hub.__init__ = report
 
-with lessor.connect(request_timeout=60) as client, client.lock("kept", ttl=60, keeper="process"):
+with lessor.connect() as client, client.lock("kept", ttl=60, keeper="process"):
     pass
-with lessor.connect(f"local:{DIRECTORY}", request_timeout=60) as client, client.lock("local"):
+with lessor.connect(f"local:{DIRECTORY}") as client, client.lock("local"):
     pass
 port = int(os.environ["LESSOR_ENDPOINTS"].rpartition(":")[2])
 native.start_thread(lambda: probe_mechanism("localhost", port), "probe").join()  # as after a failed handshake

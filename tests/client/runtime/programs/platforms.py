@@ -42,7 +42,7 @@ assert any(reading + 1 in readings for reading in readings), "a coarse clock wou
 
 
 async def use_asyncio() -> None:
-    async with lessor.aio.connect(namespace=PLATFORM, request_timeout=WAIT_S) as client, client.watch("a") as watch:
+    async with lessor.aio.connect(namespace=PLATFORM) as client, client.watch("a") as watch:
         event = asyncio.create_task(watch.next())
         async with client.lock("a") as lease:
             waiter = asyncio.create_task(client.acquire("a"))
@@ -53,7 +53,7 @@ async def use_asyncio() -> None:
 
 asyncio.run(use_asyncio())
 
-with lessor.connect(namespace=PLATFORM, request_timeout=WAIT_S) as client, client.watch("b") as watch:
+with lessor.connect(namespace=PLATFORM) as client, client.watch("b") as watch:
     assert watch.next(timeout=0.05) is None
     assert client.singleton("b")(lambda: lessor.recipes.job_lease().token)() == next(watch).token
     print("blocking")
