@@ -1,6 +1,5 @@
 """Fixtures for CLI tests: a terminal of fixed width, and a single-node service."""
 
-import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -30,8 +29,7 @@ def service(request: pytest.FixtureRequest) -> Iterator[str]:
     Each test gets its own node. With the mark `shared_node`, it gets a URL with its own namespace instead.
     """
     if request.node.get_closest_marker("shared_node") and not request.node.get_closest_marker("own_node"):
-        url = request.getfixturevalue("node").endpoints.replace("tcp:", "lessor:")
-        yield f"{url}/test-{uuid.uuid4().hex[:8]}"
+        yield request.getfixturevalue("namespace_url")
     else:
         with running_node() as node:
             yield node.endpoints

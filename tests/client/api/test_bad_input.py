@@ -14,7 +14,6 @@ from lessor import BadRequest, recipes
 from lessor.client.aio.connection import AsyncConnection
 from lessor.client.sync.connection import BlockingConnection
 
-from ...support.nodes import running_node
 from ...support.tiers import mostly_slow
 
 ENDPOINT = "tcp://127.0.0.1:7411"
@@ -129,9 +128,9 @@ def test_an_embedded_service_refuses_an_invalid_directory(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_revoke_refuses_an_empty_holder() -> None:
+def test_revoke_refuses_an_empty_holder(namespace_url: str) -> None:
     """P6: revoking for the holder "" used to end any lease."""
-    with running_node() as node, lessor.connect(node.endpoints) as client:
+    with lessor.connect(namespace_url) as client:
         token = client.claim("x", "somebody", 30)
         with pytest.raises(BadRequest, match="must not be empty"):
             client.revoke("x", "")
@@ -188,30 +187,29 @@ def test_singleton_accepts_any_callable_of_the_right_kind() -> None:
 
 
 @pytest.mark.parametrize("api", ["blocking", "asyncio"])
-def test_updating_a_lease_with_none_is_refused(api: str) -> None:
+def test_updating_a_lease_with_none_is_refused(namespace_url: str, api: str) -> None:
     """None used to count as no change, and the lease then showed None as its data."""
-    with running_node() as node:
 
-        async def scenario() -> None:
-            async with lessor.aio.connect(node.endpoints) as client:
-                lease = await client.acquire(lessor.units("x", 2, 3), data=b"mine")
-                with pytest.raises(BadRequest, match=r"data.*got NoneType"):
-                    await lease.update(None)  # type: ignore[arg-type]
-                with pytest.raises(BadRequest, match=r"count.*got NoneType"):
-                    await lease.shrink(None)  # type: ignore[arg-type]
-                with pytest.raises(BadRequest, match=r"count.*got str"):
-                    await lease.shrink("1")  # type: ignore[arg-type]
-                assert (lease.data, lease.resources[0].count) == (b"mine", 2)
-
-        if api == "asyncio":
-            return asyncio.run(scenario())
-        with lessor.connect(node.endpoints) as client:
-            lease = client.acquire(lessor.units("x", 2, 3), data=b"mine")
+    async def scenario() -> None:
+        async with lessor.aio.connect(namespace_url) as client:
+            lease = await client.acquire(lessor.units("x", 2, 3), data=b"mine")
             with pytest.raises(BadRequest, match=r"data.*got NoneType"):
-                lease.update(None)  # type: ignore[arg-type]
+                await lease.update(None)  # type: ignore[arg-type]
             with pytest.raises(BadRequest, match=r"count.*got NoneType"):
-                lease.shrink(None)  # type: ignore[arg-type]
+                await lease.shrink(None)  # type: ignore[arg-type]
             with pytest.raises(BadRequest, match=r"count.*got str"):
-                lease.shrink("1")  # type: ignore[arg-type]
+                await lease.shrink("1")  # type: ignore[arg-type]
             assert (lease.data, lease.resources[0].count) == (b"mine", 2)
-            return None
+
+    if api == "asyncio":
+        return asyncio.run(scenario())
+    with lessor.connect(namespace_url) as client:
+        lease = client.acquire(lessor.units("x", 2, 3), data=b"mine")
+        with pytest.raises(BadRequest, match=r"data.*got NoneType"):
+            lease.update(None)  # type: ignore[arg-type]
+        with pytest.raises(BadRequest, match=r"count.*got NoneType"):
+            lease.shrink(None)  # type: ignore[arg-type]
+        with pytest.raises(BadRequest, match=r"count.*got str"):
+            lease.shrink("1")  # type: ignore[arg-type]
+        assert (lease.data, lease.resources[0].count) == (b"mine", 2)
+        return None

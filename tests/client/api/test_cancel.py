@@ -1,6 +1,7 @@
 """Cancelling the asyncio client at any await leaves nothing held and nothing queued."""
 
 import asyncio
+import uuid
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -10,7 +11,6 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ...support.nodes import running_node
 from ...support.tiers import mostly_slow
 from ..loops import Client, until
 
@@ -119,20 +119,19 @@ async def close_client(client: Client) -> None:
     "body", mostly_slow([with_lock, acquire_and_release, wait_in_queue, acquire_timeout, resume_ticket, close_client])
 )
 def test_cancelling_at_any_await_leaves_nothing_behind(
-    body: Callable[[Client], Coroutine[Any, Any, None]], moment: str
+    node: Embedded, body: Callable[[Client], Coroutine[Any, Any, None]], moment: str
 ) -> None:
-    with running_node() as node:
-        number = 0
-        while asyncio.run(cancelled_at(node, body, number, moment)) > number:
-            number += 1
-        assert number >= 3, "each await of the body was tried"
+    number = 0
+    while asyncio.run(cancelled_at(node, body, number, moment)) > number:
+        number += 1
+    assert number >= 3, "each await of the body was tried"
 
 
 async def cancelled_at(
     node: Embedded, body: Callable[[Client], Coroutine[Any, Any, None]], number: int, moment: str
 ) -> int:
     """Return the number of awaits before the body ended."""
-    namespace = f"await {number}"
+    namespace = uuid.uuid4().hex
     async with asyncio.timeout(60), lessor.aio.connect(node.endpoints, namespace) as observer:
         client = lessor.aio.connect(node.endpoints, namespace)
         steps = CancelledAt(body(client), number, moment)

@@ -5,7 +5,6 @@ import threading
 
 import lessor
 
-from ...support.nodes import running_node
 from ...support.waiting import until
 
 DATA = bytes(60_000)
@@ -17,8 +16,8 @@ def wait_until_closed(client: lessor.Client) -> None:
         client.acquire("x", data=DATA, timeout=60)
 
 
-def test_describe_returns_a_queue_larger_than_one_response() -> None:
-    with running_node() as node, lessor.connect(node.endpoints) as client:
+def test_describe_returns_a_queue_larger_than_one_response(namespace_url: str) -> None:
+    with lessor.connect(namespace_url) as client:
         held = client.acquire("x", data=DATA)
         other = client.acquire("y", data=DATA)
         for _ in range(12):
@@ -30,8 +29,8 @@ def test_describe_returns_a_queue_larger_than_one_response() -> None:
         assert other.held
 
 
-def test_describe_returns_overlapping_claims_beyond_the_first_response() -> None:
-    with running_node() as node, lessor.connect(node.endpoints) as client:
+def test_describe_returns_overlapping_claims_beyond_the_first_response(namespace_url: str) -> None:
+    with lessor.connect(namespace_url) as client:
         above = client.acquire(lessor.read("x"), data=DATA)
         below = [client.acquire(lessor.read("x", "1", str(index)), data=DATA) for index in range(6)]
         on_path = [client.acquire(lessor.read("x", "1"), data=DATA) for _ in range(6)]

@@ -13,7 +13,6 @@ from lessor.client.states import LeaseState
 from lessor.core.wire.commands import Ping
 
 from ...support.fake_service import FakeClient, World
-from ...support.nodes import running_node
 from ...support.timeouts import escalating_timeouts
 from ...support.waiting import until
 from ..loops import until as until_awaited
@@ -74,11 +73,11 @@ def test_a_client_that_waits_for_a_lease_needs_no_manual_pings() -> None:
 # --- with a node -----------------------------------------------------------------------------------------------------
 
 
-def test_a_client_is_notified_that_its_session_was_taken_over() -> None:
+def test_a_client_is_notified_that_its_session_was_taken_over(namespace_url: str) -> None:
     notifications: list[tuple[str, str]] = []
-    with running_node() as node, lessor.connect(node.endpoints) as client:
+    with lessor.connect(namespace_url) as client:
         client.on_session_end(lambda why: notifications.append((why, threading.current_thread().name)))
-        with lessor.connect(node.endpoints, session=client.session_ticket()) as other:
+        with lessor.connect(namespace_url, session=client.session_ticket()) as other:
             other.ping()
             [(why, thread)] = until(lambda: list(notifications), "it is notified")
             assert "session" in why
@@ -86,10 +85,10 @@ def test_a_client_is_notified_that_its_session_was_taken_over() -> None:
         with pytest.raises(lessor.BadRequest, match=r"callback.*got 'log'"):
             client.on_session_end("log")  # type: ignore[arg-type]
         with pytest.raises(lessor.BadRequest, match="auto_ping"):
-            lessor.connect(node.endpoints, auto_ping=0)  # type: ignore[arg-type]
+            lessor.connect(namespace_url, auto_ping=0)  # type: ignore[arg-type]
 
 
-def test_a_task_is_notified_in_its_event_loop_but_not_after_close() -> None:
+def test_a_task_is_notified_in_its_event_loop_but_not_after_close(namespace_url: str) -> None:
     async def use(endpoints: str, session_timeout: float) -> None:
         notifications = asyncio.Event()
         other = lessor.aio.connect(endpoints)
@@ -110,8 +109,7 @@ def test_a_task_is_notified_in_its_event_loop_but_not_after_close() -> None:
         assert not notifications.is_set()
 
     *shorter, longest = escalating_timeouts(0.5)
-    with running_node() as node:
-        for timeout in shorter:
-            with suppress(Unavailable):  # the machine stalled, and the session ended before its first ping
-                return asyncio.run(use(node.endpoints, timeout))
-        return asyncio.run(use(node.endpoints, longest))
+    for timeout in shorter:
+        with suppress(Unavailable):  # the machine stalled, and the session ended before its first ping
+            return asyncio.run(use(namespace_url, timeout))
+    return asyncio.run(use(namespace_url, longest))

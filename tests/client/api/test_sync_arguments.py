@@ -256,9 +256,9 @@ def members(module: Any) -> Iterator[Any]:
                 yield from vars(found).values()
 
 
-def test_acquire_with_timeout_zero_raises_acquire_timeout() -> None:
+def test_acquire_with_timeout_zero_raises_acquire_timeout(namespace_url: str) -> None:
     """P9: like `--timeout 0` of the command."""
-    with running_node() as node, lessor.connect(node.endpoints) as client:
+    with lessor.connect(namespace_url) as client:
         held = client.acquire("x", timeout=0)
         with pytest.raises(lessor.AcquireTimeout) as refused:
             client.acquire("x", timeout=0)
@@ -266,8 +266,8 @@ def test_acquire_with_timeout_zero_raises_acquire_timeout() -> None:
         assert held.held
 
 
-def test_another_client_can_release_by_token() -> None:
-    with running_node() as node, lessor.connect(node.endpoints) as one, lessor.connect(node.endpoints) as other:
+def test_another_client_can_release_by_token(namespace_url: str) -> None:
+    with lessor.connect(namespace_url) as one, lessor.connect(namespace_url) as other:
         lease = one.acquire("x", detached=True)
         assert other.release(lease.token)
         assert not other.release(lease.token)
@@ -283,10 +283,10 @@ def work_until_lost(lease: Lease, error: type[Exception] | None) -> None:
 
 @pytest.mark.parametrize(("error", "expected"), [(None, lessor.LeaseLost), (ZeroDivisionError, ZeroDivisionError)])
 def test_a_lock_lost_during_its_block_raises_lease_lost(
-    error: type[Exception] | None, expected: type[Exception]
+    namespace_url: str, error: type[Exception] | None, expected: type[Exception]
 ) -> None:
     """P8: `with` raises LeaseLost when the lease was lost meanwhile, but keeps an error of the body."""
-    with running_node() as node, lessor.connect(node.endpoints) as client, pytest.raises(expected):  # noqa: SIM117
+    with lessor.connect(namespace_url) as client, pytest.raises(expected):  # noqa: SIM117
         with client.lock("x", ttl=0.2, auto_renew=False) as lease:
             work_until_lost(lease, error)
 
@@ -365,8 +365,8 @@ def test_seconds_are_converted_to_exact_milliseconds() -> None:
     assert [to_milliseconds(seconds) for seconds in (2.3, 1.001, 0.57, 8.2)] == [2300, 1001, 570, 8200]
 
 
-def test_a_lock_of_names_from_an_iterator_can_be_entered_twice() -> None:
-    with running_node() as node, lessor.connect(node.endpoints) as client:
+def test_a_lock_of_names_from_an_iterator_can_be_entered_twice(namespace_url: str) -> None:
+    with lessor.connect(namespace_url) as client:
         lock = client.lock(lessor.write(name) for name in ("a", "b"))
         for _ in range(2):
             with lock as lease:
@@ -394,9 +394,9 @@ def test_with_on_a_closed_client_fails_at_once() -> None:
     asyncio.run(scenario())
 
 
-def test_with_on_an_ended_lease_raises_lease_lost() -> None:
+def test_with_on_an_ended_lease_raises_lease_lost(namespace_url: str) -> None:
     """P8: otherwise the body would run without the lease."""
-    with running_node() as node, lessor.connect(node.endpoints) as client:
+    with lessor.connect(namespace_url) as client:
         released, broken = client.acquire("x"), client.acquire("y")
         released.release()
         client.break_lease(broken.token, "for a test")
@@ -406,7 +406,7 @@ def test_with_on_an_ended_lease_raises_lease_lost() -> None:
                 raise AssertionError("this is entered")
 
         async def scenario() -> None:
-            async with lessor.aio.connect(node.endpoints) as awaited:
+            async with lessor.aio.connect(namespace_url) as awaited:
                 lease = await awaited.acquire("z")
                 await lease.release()
                 with pytest.raises(lessor.LeaseLost, match="released"):
@@ -416,15 +416,15 @@ def test_with_on_an_ended_lease_raises_lease_lost() -> None:
         asyncio.run(scenario())
 
 
-def test_client_release_accepts_a_lease_or_a_token() -> None:
-    with running_node() as node, lessor.connect(node.endpoints) as client:
+def test_client_release_accepts_a_lease_or_a_token(namespace_url: str) -> None:
+    with lessor.connect(namespace_url) as client:
         lease = client.acquire("x")
         assert client.release(lease)
         assert (lease.state, client.describe("x")) == (lessor.LeaseState.RELEASED, [])
         assert not client.release(lease)
         taken = client.resume(client.acquire("y", detached=True).ticket())
         former = client.acquire("z", detached=True)
-        with lessor.connect(node.endpoints) as other:
+        with lessor.connect(namespace_url) as other:
             resumed = other.resume(former.ticket())
             until(lambda: not former.held, "the former owner is notified")
             assert not client.release(former), "it is the other's by now, under the same token"
@@ -432,7 +432,7 @@ def test_client_release_accepts_a_lease_or_a_token() -> None:
         assert taken.release()
 
         async def scenario() -> None:
-            async with lessor.aio.connect(node.endpoints) as awaited:
+            async with lessor.aio.connect(namespace_url) as awaited:
                 lease = await awaited.acquire("x")
                 assert await awaited.release(lease)
                 assert not lease.held

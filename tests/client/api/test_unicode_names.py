@@ -14,7 +14,6 @@ from lessor.fencing import resource_of
 
 from ...support.keyed import keyed
 from ...support.names import ESCAPED_NAME, UNICODE_NAME
-from ...support.nodes import running_node
 from ...support.releases import import_release
 from ...support.sockets import free_endpoints
 from ...support.tiers import mostly_slow
@@ -36,13 +35,15 @@ def test_names_are_exact(client):
     assert sorted(lease.path[1] for lease in client.leases()) == sorted(names)
 
 
-def test_the_first_request_of_a_new_cluster_may_have_such_a_name():
+def test_the_first_request_of_a_new_cluster_may_have_such_a_name(monkeypatch):
+    monkeypatch.setattr(limits, "UPGRADE_WAIT_MS", 60_000)  # in case the machine stalls
+
     async def main(endpoints):
         async with lessor.aio.connect(endpoints) as client, client.lock(PATH) as lease:
             assert lease.path == PATH
             assert await client.try_acquire("upload") is None
 
-    with running_node() as node:
+    with lessor.embedded() as node:
         asyncio.run(main(node.endpoints))
 
 

@@ -8,7 +8,6 @@ import lessor
 from lessor.core.limits import CLAIMS_PER_PING_MAX
 
 from ...support.fake_service import World
-from ...support.nodes import running_node
 from ...support.waiting import until
 from ..loops import until as until_awaited
 
@@ -17,9 +16,9 @@ def positions(queue: list[lessor.Waiting]) -> list[tuple[str, int, int]]:
     return [(one.name, one.waiters_ahead, one.position) for one in queue]
 
 
-def test_waiting_shows_how_many_waiters_are_ahead_and_updates() -> None:
+def test_waiting_shows_how_many_waiters_are_ahead_and_updates(namespace_url: str) -> None:
     """P7: holders and waiters for other names are not counted."""
-    with running_node() as node, lessor.connect(node.endpoints) as other, lessor.connect(node.endpoints) as client:
+    with lessor.connect(namespace_url) as other, lessor.connect(namespace_url) as client:
         held = [other.acquire(name) for name in "xy"]
         assert other.waiting() == client.waiting() == []
         with ThreadPoolExecutor() as pool:
@@ -42,7 +41,7 @@ def test_waiting_shows_how_many_waiters_are_ahead_and_updates() -> None:
         assert client.waiting() == []
 
 
-def test_waiting_works_in_the_asyncio_client() -> None:
+def test_waiting_works_in_the_asyncio_client(namespace_url: str) -> None:
     async def scenario(endpoints: str) -> None:
         async with lessor.aio.connect(endpoints) as client:
             held = await client.acquire("x")
@@ -65,8 +64,7 @@ def test_waiting_works_in_the_asyncio_client() -> None:
                 held = await wait
             assert await client.waiting() == []
 
-    with running_node() as node:
-        asyncio.run(scenario(node.endpoints))
+    asyncio.run(scenario(namespace_url))
 
 
 def test_waiting_is_current_for_more_claims_than_one_ping_holds() -> None:
