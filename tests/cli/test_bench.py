@@ -49,6 +49,7 @@ def test_bench_starts_and_measures_a_cluster() -> None:
         assert (run["errors"], run["leader"]) == (0, 1)
 
 
+@pytest.mark.default_timeouts  # its workers have a fixed timeout, which --stall would exceed
 def test_bench_measures_a_running_service(service: str, run: Run) -> None:
     done = run("bench", "--endpoints", service, "--workers", "2", "--seconds", "300ms")
     assert done.code == 0, done.err

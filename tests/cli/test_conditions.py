@@ -35,6 +35,8 @@ from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import Run, finish, lessor_process, read_until
 
+pytestmark = pytest.mark.progress_messages
+
 
 class Deployment:
     """In-process nodes. The test drives their watchdogs, so it need not wait in real time."""
@@ -155,7 +157,6 @@ def test_a_failed_command_gives_recovery_advice_once(deployment: Deployment, tmp
     assert result.err.count("--from-data") == 1
 
 
-@pytest.mark.progress_messages
 @pytest.mark.slow
 def test_a_joining_node_reports_its_install_and_a_disk_that_hangs_in_it(
     deployment: Deployment, monkeypatch: pytest.MonkeyPatch
@@ -339,6 +340,7 @@ def test_resource_shortage(
         deployment.expect_condition(1, name, expected, ready=True)
 
 
+@pytest.mark.default_timeouts
 @pytest.mark.deep
 def test_a_store_that_hangs_while_the_cluster_is_idle(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(acceptor, "PROBE_INTERVAL_MS", 100)

@@ -65,6 +65,7 @@ def test_an_unresolvable_host_name_is_reported(command: tuple[str, ...], run: Ru
     assert "resolved" not in str(run(*command, "--endpoints", DEAD_ENDPOINT))
 
 
+@pytest.mark.progress_messages
 @pytest.mark.deep
 @pytest.mark.parametrize("command", [("watch",), ("lock", "x")])
 def test_an_unresolvable_host_name_is_reported_while_waiting(command: tuple[str, ...]) -> None:
@@ -96,6 +97,7 @@ def test_a_node_reports_that_its_address_belongs_to_another_machine(bind: str, t
     assert result.err == f"lessor serve: 192.0.2.1 is not an address of this machine; {remedy}\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", mostly_slow(["demo", "bench", "serve"]))
 def test_commands_that_need_the_server_report_how_to_install_it(command: str, tmp_path: Path) -> None:
     # Importing `lessor.actors` again in this process would leave later tests with two copies of it.
@@ -160,6 +162,7 @@ print(*sys.modules)
 """
 
 
+@pytest.mark.slow
 def test_a_health_check_loads_no_other_command(service: str) -> None:
     command = [sys.executable, "-c", PRINT_COMMAND_IMPORTS, "ping", "--endpoints", service]
     loaded = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
@@ -168,6 +171,7 @@ def test_a_health_check_loads_no_other_command(service: str) -> None:
     }
 
 
+@pytest.mark.slow
 def test_each_command_is_the_same_when_it_is_loaded_alone() -> None:
     def help_texts(only: str = "") -> dict[str, str]:
         return {
@@ -223,6 +227,7 @@ sys.exit(main.main())
 """
 
 
+@pytest.mark.slow
 def test_ctrl_c_inside_generated_code_gives_the_same_exit_code(tmp_path: Path) -> None:
     """Dataclasses and codecs are generated with `exec` on first use, so Ctrl-C can arrive there."""
     (tmp_path / "interrupted.py").write_text(INTERRUPTED_IN_GENERATED_CODE)

@@ -30,6 +30,7 @@ def wait_for_log(hosts: Hosts, text: str) -> None:
     until(lambda: text in hosts.log("h1"), f"the log says {text!r}")
 
 
+@pytest.mark.default_timeouts
 def test_a_node_whose_name_is_loopback_needs_bind(hosts: Hosts) -> None:
     assert serve(hosts, "1=h1,2=h2,3=h3").wait(60) == exit_codes.FAILED
     assert "h1 resolves to 127.0.1.1 on this machine" in hosts.log("h1")

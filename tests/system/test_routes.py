@@ -147,6 +147,7 @@ def test_a_rotation_keeps_leases_and_waits_until_the_old_key_is_revoked(teams):
         team.route.hold("new").expect(KEY_REFUSED)
 
 
+@pytest.mark.default_timeouts
 def test_an_outage_is_reported_and_costs_only_short_leases(teams, cluster):
     watches = start_watches(teams, "watched")
     queues = [(team.hold("job"), team.queue("job", 2)) for team in teams]

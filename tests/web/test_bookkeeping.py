@@ -52,8 +52,8 @@ def web(service: str) -> Iterator[WebClient]:
     with (
         ThreadPoolExecutor() as executor,
         run_app(service) as web,
-        lessor.connect(service) as client,
-        lessor.connect(service, WEB_NAMESPACE) as records,
+        lessor.connect(service, session_timeout=600) as client,  # the leases last only as long as the sessions
+        lessor.connect(service, WEB_NAMESPACE, session_timeout=600) as records,
     ):
         call_api(web, "GET", "/api/ready")
         assert web.request("POST", "/api/leases", {"name": "report", "ttl": 600}, {"Idempotency-Key": "held"})[0] == 201
@@ -181,6 +181,7 @@ def test_the_python_client_sees_everything(web: WebClient, service: str) -> None
         assert WEB_NAMESPACE in {namespace.name for namespace in client.namespaces()}
 
 
+@pytest.mark.slow
 def test_it_explains_the_wait_that_it_causes() -> None:
     with (
         ThreadPoolExecutor() as executor,
@@ -195,6 +196,7 @@ def test_it_explains_the_wait_that_it_causes() -> None:
         assert [lane["name"] for lane in get(web, "timeline")["lanes"]] == ["", ".ready"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("namespace", "path"),
     mostly_slow([("default", READY_PATH), *[(WEB_NAMESPACE, path) for path in (("mine",), (RECORD_PREFIX,), ())]]),

@@ -33,7 +33,7 @@ from .helpers import acquire_lock, run_web_process
 def test_a_signal_stops_the_server_cleanly_and_its_locks_stay_held(service: str, signum: int) -> None:
     with (
         run_web_process(service, "--port", "0") as (process, address),
-        connect(f"ws://{address}/v1?namespace=ended") as client,
+        connect(f"ws://{address}/v1?namespace=ended", open_timeout=60) as client,
     ):
         token = acquire_lock(client)
         process.send_signal(signum)
@@ -65,10 +65,11 @@ def test_a_list_of_nodes_keeps_the_namespace_of_a_url_and_warns_about_any_other(
     assert ClientPool("127.0.0.1:1").namespace == "shop"
 
 
+@pytest.mark.slow
 def test_a_lock_outlives_a_killed_process_for_its_abandon_timeout(service: str) -> None:
     with (
         run_web_process(service, "--port", "0", "--default-abandon-timeout", "20000") as (process, address),
-        connect(f"ws://{address}/v1?namespace=killed") as client,
+        connect(f"ws://{address}/v1?namespace=killed", open_timeout=60) as client,
     ):
         token = acquire_lock(client)
         process.kill()
@@ -89,7 +90,7 @@ def test_locktopus_variables_are_read_and_flags_override_them(service: str, monk
     monkeypatch.setenv("LOCKTOPUS_STATS_INTERVAL", "1")
     with run_web_process(service, "-p", str(port), "--log-locks", "true") as (process, address):
         assert address == f"{HOST}:{port}"
-        with connect(f"ws://{address}/v1?namespace=logged") as client:
+        with connect(f"ws://{address}/v1?namespace=logged", open_timeout=60) as client:
             acquire_lock(client)
             output = read_until(process, "namespace 'logged': 1 held, 0 waiting")
             client.send('{"action": "release"}')

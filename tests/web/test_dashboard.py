@@ -156,6 +156,7 @@ def wait_for_column(page: Page, expected: list[str]) -> None:
 # The overview and the page of a name.
 
 
+@pytest.mark.slow
 def test_a_condition_is_shown_with_its_remedy(page: Page, visit: Visit, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("lessor.core.diagnostics.capacity.DISK_FULL_BYTES", 1 << 62)
     visit()
@@ -776,6 +777,7 @@ def test_a_missing_right_is_announced_unless_only_a_hint_needs_it(page: Page, vi
         page.wait_until("!document.querySelector('#outage')")
 
 
+@pytest.mark.default_timeouts
 @pytest.mark.deep
 def test_a_revoked_key_and_a_lost_cluster_are_announced(
     page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -812,6 +814,7 @@ def test_the_chosen_theme_is_remembered(page: Page, visit: Visit) -> None:
     assert page.evaluate(background) == chosen
 
 
+@pytest.mark.slow
 def test_marks_are_counted_listed_and_cleared(page: Page, visit: Visit, connect: Connect) -> None:
     client = connect("anna", "marked")
     client.once("event", keep="1h")(lambda: None)()

@@ -52,6 +52,7 @@ def release(client: ClientConnection) -> str:
     return str(response["state"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"], indirect=True)  # `make test` covers both loops here
 def test_a_connection_can_acquire_and_release_locks_repeatedly(web: WebClient) -> None:
     with web.websocket() as client:
@@ -117,6 +118,7 @@ def test_a_release_before_the_grant_removes_the_claim_from_the_queue(web: WebCli
         release(holder)
 
 
+@pytest.mark.slow
 def test_the_lock_of_a_broken_connection_is_kept_for_its_abandon_timeout(web: WebClient, service: str) -> None:
     with lessor.connect(service) as client:
         with web.websocket("namespace=default&abandon-timeout-ms=1500") as broken:
@@ -131,7 +133,8 @@ def test_the_lock_of_a_broken_connection_is_kept_for_its_abandon_timeout(web: We
         assert events[1].clock_ms - events[0].clock_ms >= 1_500
 
 
-def test_a_timeout_of_0_releases_the_lock_with_the_connection(web: WebClient, service: str) -> None:
+def test_a_timeout_of_0_releases_the_lock_with_the_connection(web: WebClient, service: str, monkeypatch) -> None:
+    monkeypatch.setattr("lessor.core.limits.WEB_TTL_MS_MIN", 600_000)  # outlasts a stall, and the wait below
     with lessor.connect(service) as client:
         with web.websocket(ZERO_TIMEOUT) as holder:
             assert lock(holder, ("write", ["x"])) == "acquired"
@@ -146,6 +149,7 @@ def test_a_waiting_connection_that_closes_leaves_the_queue_immediately(web: WebC
         until(lambda: len(client.describe("x")) == 1, "the queue is empty")
 
 
+@pytest.mark.slow
 def test_an_empty_path_locks_the_whole_namespace(web: WebClient) -> None:
     with web.websocket() as whole, web.websocket() as part, web.websocket("namespace=other") as other_namespace:
         assert lock(whole, ("write", [])) == "acquired"
@@ -228,6 +232,7 @@ def test_invalid_parameters_are_rejected_with_status_400(web: WebClient, query: 
     assert excinfo.value.response.body.decode().startswith(reason)
 
 
+@pytest.mark.slow
 def test_statistics_count_held_and_waiting_claims(web: WebClient) -> None:
     assert web.request("GET", "/stats_v1")[0] == 400
     assert web.request("GET", "/stats_v1?namespace=unused")[0] == 404
@@ -252,6 +257,7 @@ def test_statistics_count_held_and_waiting_claims(web: WebClient) -> None:
         release(holder)
 
 
+@pytest.mark.slow
 def test_locks_outlive_the_web_server_for_their_abandon_timeout(
     serve: Callable[..., "AbstractContextManager[WebClient]"], service: str
 ) -> None:
@@ -326,6 +332,7 @@ def test_locks_and_queue_positions_survive_leader_failover(
         assert receive(waiter)["state"] == "acquired"
 
 
+@pytest.mark.slow
 def test_a_segment_may_have_invisible_characters(web: WebClient) -> None:
     with web.websocket() as first, web.websocket() as second:
         assert lock(first, ("write", [UNICODE_NAME])) == "acquired" or receive(first)["state"] == "acquired"

@@ -36,6 +36,12 @@ def _set(name, value):
     return lambda module, assign: assign(module, name, value)
 
 
+def _hide_stall_conditions(module, assign):
+    """An embedded node reports a stall in the same log that a test searches for its client's warnings."""
+    conditions = ("role_unresponsive:", "expiry_lagging:", "new_leader:", "disk_slow:", "disk_too_slow:")
+    assign(module.log, "filters", [lambda record: not record.getMessage().startswith(conditions)])
+
+
 def _stall_next_vote(module, assign):
     """Delay the next commit of a log entry in this process, as a busy disk does."""
     commit, stalls = module.Journal.commit, iter([float(os.environ[STALL_VARIABLE])])
@@ -54,11 +60,13 @@ ADJUSTMENTS = {
         "lessor.client.sync.lease_client": _raise_client_timeout,
         "lessor.client.shared.configuration": _raise_client_timeout,
         "lessor.cli.parser": _raise_command_timeout,
+        "lessor.actors.node": _set("STOP_TIMEOUT_S", PATIENCE_S),
     },
     "progress": {
         "lessor.client.shared.progress_log": _set("FIRST_WARNING_MS", 1000 * PATIENCE_S),
         "lessor.cli.commands.lock.acquire": _set("FIRST_WARNING_MS", 1000 * PATIENCE_S),
         "lessor.cli.polling": _set("PROGRESS_INTERVAL_S", PATIENCE_S),
+        "lessor.actors.monitoring.watchdog": _hide_stall_conditions,
     },
     "stall": {"lessor.storage.journal": _stall_next_vote},
 }
