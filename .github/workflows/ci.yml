@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [check, docs, model, cost, test, slow, windows, lowest, deep, simulation, mutants, containers, chaos, demo]
+        stage: [check, docs, model, cost, test, slow, stall, windows, lowest, deep, simulation, mutants, containers, chaos, demo]
         include:
           - {stage: pythons, python: "3.12"}
           - {stage: pythons, python: "3.13"}

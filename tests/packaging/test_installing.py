@@ -44,7 +44,19 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("environment")
     run(sys.executable, "-m", "venv", directory)
     python = directory / "bin" / "python"
-    run(python, "-m", "pip", "install", "-q", "setuptools>=77", "wheel", *NEEDED)
+    run(
+        python,
+        "-m",
+        "pip",
+        "install",
+        "-q",
+        "--no-compile",
+        "-c",
+        ROOT / "constraints.txt",
+        "setuptools>=77",
+        "wheel",
+        *NEEDED,
+    )
     return python
 
 
