@@ -162,6 +162,7 @@ def test_rewording_leaves_paths_and_commands_alone() -> None:
     assert str(error) == "/srv/my--data, /srv/a --data/b: set cluster_name=, or run `lessor backup --store URL`"
 
 
+@pytest.mark.slow
 def test_options_reach_the_node(members: Members) -> None:
     node = members.start_alone(cluster_name="shop", strict_namespaces=True, bind=HOST, http_port=0)
     node.wait_ready(timedelta(seconds=SOON_S))
@@ -184,6 +185,7 @@ def test_members_with_keys_accept_only_known_clients(members: Members, tmp_path:
         unauthorized.try_acquire("x")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_name", [False, True], ids=["factory", "name"])
 def test_store_accepts_a_key_value_store(members: Members, monkeypatch: pytest.MonkeyPatch, *, by_name: bool) -> None:
     memory = MemoryStore()
@@ -199,6 +201,7 @@ def test_store_accepts_a_key_value_store(members: Members, monkeypatch: pytest.M
     assert lock_once(members.start_alone(store=store).endpoints) > token
 
 
+@pytest.mark.slow
 def test_every_spelling_of_an_endpoint_names_the_same_member(members: Members) -> None:
     address, tokens = members.cluster[1].removeprefix("tcp://"), []
     for cluster in (f"1=tcp://{address}", f" 1=TCP://{address}/ ", {1: address}):
@@ -225,6 +228,7 @@ def test_store_accepts_a_postgresql_url(members: Members, postgres_host: str) ->
     assert lock_once(members.start_alone(store=url).endpoints) > token
 
 
+@pytest.mark.slow
 @needs_linux("abstract sockets")
 def test_the_node_leaves_process_settings_alone(
     members: Members, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
@@ -277,6 +281,7 @@ def test_a_member_starts_alone_and_is_ready_once_there_is_a_quorum(members: Memb
     assert members.failures.empty()
 
 
+@pytest.mark.slow
 def test_stopping_the_leader_hands_over(members: Members, monkeypatch: pytest.MonkeyPatch) -> None:
     nodes, step, handovers = members.start_all(), Proposer.step, []
 
@@ -295,6 +300,7 @@ def test_stopping_the_leader_hands_over(members: Members, monkeypatch: pytest.Mo
 # --- failures --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_callback_runs_after_the_node_has_stopped_and_may_restart_it(
     members: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -320,6 +326,7 @@ def test_the_callback_runs_after_the_node_has_stopped_and_may_restart_it(
     assert members.failures.empty()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [RuntimeError("a bug"), MemoryError(), SystemExit(1)], ids=repr)
 def test_no_thread_or_port_outlives_a_failure_even_if_the_callback_raises(
     members: Members, caplog: pytest.LogCaptureFixture, error: BaseException

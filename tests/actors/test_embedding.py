@@ -125,6 +125,7 @@ def test_a_with_block_that_ends_during_interpreter_shutdown_does_not_delay_the_e
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "method"),
     [(Watchdog, "check"), (MonitoringServer, "_serve"), (Watchdog, "notify_stopping")],
@@ -154,6 +155,7 @@ def test_stopping_from_one_of_the_nodes_own_threads_does_not_deadlock(
     assert node.failure is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "is_extra"), mostly_slow([("pykka", True), ("sqlite_utils", True), ("sqlite3", False)])
 )
@@ -195,6 +197,7 @@ def test_searching_for_connections_keeps_the_programs_file_locks(tmp_path: Path)
     assert "BlockingIOError" in result.stderr
 
 
+@pytest.mark.slow
 def test_stopping_all_actors_of_the_program_does_not_stop_the_node() -> None:
     class HostActor(pykka.ThreadingActor):
         """An actor that belongs to the host program."""

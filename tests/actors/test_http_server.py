@@ -65,6 +65,7 @@ def test_a_failing_page_is_logged_and_other_pages_still_work(
     assert get(f"{server.url}/page") == (200, b"text")
 
 
+@pytest.mark.slow
 def test_hanging_clients_do_not_block_others(server: MonitoringServer) -> None:
     hanging = [socket.create_connection((HOST, server_port(server)), timeout=60) for _ in range(3 * CONNECTIONS_MAX)]
     for connection in hanging[-3:]:

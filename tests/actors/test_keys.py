@@ -72,6 +72,7 @@ def test_a_port_accepts_only_its_own_kind_of_key(single: Keyed, port: Role, owne
         monitor.close()
 
 
+@pytest.mark.slow
 def test_only_a_client_counts_as_a_missing_key(tmp_path: Path) -> None:
     with keyed(tmp_path, 1) as cluster:  # its own node, since other tests' clients may still be counted
         ports = [for_role(cluster.endpoints[1], role) for role in (Role.GATEWAY, Role.FEED)]
@@ -115,6 +116,7 @@ def test_known_node_cannot_impersonate_another(tmp_path: Path) -> None:
         monitor.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "reason"),
     [
@@ -140,6 +142,7 @@ def test_client_error_explains_why_its_key_was_refused(single: Keyed, owner: str
     asyncio.run(connect())
 
 
+@pytest.mark.slow
 def test_error_reports_a_service_key_mismatch(single: Keyed, tmp_path: Path) -> None:
     make_key(tmp_path, "service")
     private, _ = make_key(tmp_path, "alice")
@@ -150,6 +153,7 @@ def test_error_reports_a_service_key_mismatch(single: Keyed, tmp_path: Path) -> 
         client.leases()
 
 
+@pytest.mark.slow
 def test_error_reports_a_node_without_keys(single: Keyed) -> None:
     with running_node() as plain:
         with (
@@ -167,6 +171,7 @@ def test_a_key_is_found_in_the_environment(single: Keyed, monkeypatch: pytest.Mo
         assert client.leases() == []
 
 
+@pytest.mark.slow
 def test_keys_are_added_and_removed_while_the_node_runs(single: Keyed, caplog: pytest.LogCaptureFixture) -> None:
     private, _ = make_key(single.keys, "carol")
     public = single.keys / "carol.pub"
@@ -191,6 +196,7 @@ def test_keys_are_added_and_removed_while_the_node_runs(single: Keyed, caplog: p
             client.leases()
 
 
+@pytest.mark.slow
 def test_a_removed_key_is_disconnected_and_counted_once_even_if_it_falls_silent(single: Keyed) -> None:
     private, _ = make_key(single.keys, "silent")
     with context_with(private) as context:
@@ -213,6 +219,7 @@ def test_a_removed_key_is_disconnected_and_counted_once_even_if_it_falls_silent(
         assert single.counted("keys_removed") == before + 1
 
 
+@pytest.mark.slow
 def test_a_removed_key_ends_its_subscriptions(single: Keyed) -> None:
     private, _ = make_key(single.keys, "dave")
     feed = for_role(single.endpoints[1], Role.FEED)
@@ -270,16 +277,19 @@ def rotating_key(single: Keyed, tmp_path: Path) -> Path:
     return key
 
 
+@pytest.mark.slow
 def test_status_works_during_a_rotation(single: Keyed, rotating_key: Path) -> None:
     assert [query_status([single.endpoints[1]], 60, rotating_key).nodes[0].error for _ in range(10)] == [""] * 10
 
 
+@pytest.mark.slow
 def test_a_backup_works_during_a_rotation(single: Keyed, rotating_key: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_KEY", str(rotating_key))
     with lessor.connect(single.connect_to) as client:
         assert list(fetch_state(client, [single.endpoints[1]], 60))
 
 
+@pytest.mark.slow
 def test_the_feed_works_during_a_rotation(single: Keyed, rotating_key: Path) -> None:
     endpoint = for_role(single.endpoints[1], Role.FEED)
     with context_with(rotating_key) as context, closing(FeedSubscriber(context, endpoint)) as feed:
@@ -300,6 +310,7 @@ def test_queued_handshake_failures_count_against_only_one_service_key(
         close_monitor(socket, monitor)
 
 
+@pytest.mark.slow
 def test_no_key_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.DEBUG), keyed(tmp_path, 1) as cluster:
         cluster.take()

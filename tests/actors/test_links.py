@@ -75,6 +75,7 @@ def test_a_message_for_another_role_is_counted_and_dropped(node1: NodeLinks, rol
     assert node1.counts == {"messages_misplaced": len(misplaced)}
 
 
+@pytest.mark.slow
 def test_only_the_accepted_kinds_of_a_role_get_through(node1: NodeLinks, rng: random.Random) -> None:  # P11
     for role, kinds in ACCEPTED_TYPES.items():
         unexpected = [

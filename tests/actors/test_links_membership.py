@@ -49,6 +49,7 @@ def test_removed_members_are_notified_before_their_connections_close(
     assert set(node1.links.routes) == {PEER}
 
 
+@pytest.mark.slow
 def test_addresses_that_keep_changing_do_not_accumulate(node1: NodeLinks, monkeypatch: pytest.MonkeyPatch) -> None:
     """Every route costs file descriptors, and any hello from a later epoch can announce new addresses (P11)."""
     remotes: list[Mock] = []

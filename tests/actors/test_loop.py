@@ -85,6 +85,7 @@ def test_all_actors_share_a_thread(actors):
     until(lambda: len({actor.call(threading.current_thread) for actor in actors}) == 1, "a round without a stall")
 
 
+@pytest.mark.slow
 def test_postponed_call_resumes_without_a_wakeup_once_another_thread_uses_the_cpu(actors, monkeypatch):
     cpu = SimpleNamespace(ns=0)
     monkeypatch.setattr(time, "process_time_ns", lambda: cpu.ns)
@@ -101,6 +102,7 @@ def test_postponed_call_resumes_without_a_wakeup_once_another_thread_uses_the_cp
     until(burn, "the call to resume")
 
 
+@pytest.mark.slow
 def test_messages_of_several_threads_are_neither_lost_nor_reordered(actors):
     def run(sender):
         for number in range(2_000):
@@ -113,6 +115,7 @@ def test_messages_of_several_threads_are_neither_lost_nor_reordered(actors):
         assert [number for source, number in received if source == sender] == list(range(2_000))
 
 
+@pytest.mark.slow
 def test_no_wake_up_is_missed_while_the_loop_keeps_changing_threads(actors, monkeypatch):
     monkeypatch.setattr(loop_module, "STALL_MS", 0.1)
     stall = threading.Event().wait
@@ -123,6 +126,7 @@ def test_no_wake_up_is_missed_while_the_loop_keeps_changing_threads(actors, monk
         assert second.next() == number
 
 
+@pytest.mark.slow
 def test_an_actor_gets_a_turn_at_its_requested_time_and_none_while_idle(actors):
     actor, at_ms = actors[0], now_ms() + 100
     actor.tell(lambda: setattr(actor.inbox, "wake_at_ms", at_ms))
@@ -131,6 +135,7 @@ def test_an_actor_gets_a_turn_at_its_requested_time_and_none_while_idle(actors):
     assert actor.turns <= 3
 
 
+@pytest.mark.slow
 def test_hung_turn_blocks_only_its_own_actor(actors):
     unblock = threading.Event()
     for actor in actors[:2]:
@@ -143,6 +148,7 @@ def test_hung_turn_blocks_only_its_own_actor(actors):
     assert [actor.next() for actor in actors[:2]] == ["afterwards"] * 2
 
 
+@pytest.mark.slow
 def test_turns_that_are_slow_only_in_sum_do_not_starve_the_last_actor(actors):
     done = threading.Event()
 

@@ -83,6 +83,7 @@ def test_a_node_is_alive_before_it_starts_and_ready_once_it_follows_a_leader(nod
     assert get_page(monitor, "live") == (200, "alive\n")
 
 
+@pytest.mark.slow
 def test_a_hanging_role_is_reported_by_name(ready_node: tuple[Node, Monitor], monkeypatch: pytest.MonkeyPatch) -> None:
     _, monitor = ready_node
     monkeypatch.setattr(ExpiryTimerShell, "report_to", lambda self, reader: None)
@@ -93,6 +94,7 @@ def test_a_hanging_role_is_reported_by_name(ready_node: tuple[Node, Monitor], mo
     assert READINESS_TIMEOUT_S < LIVENESS_TIMEOUT_S
 
 
+@pytest.mark.slow
 def test_documented_metrics_match_those_served(ready_node: tuple[Node, Monitor]) -> None:
     labels = {label[1]: f" by {label[2]}" for label in map(LABELLED.match, samples(ready_node[1])) if label}
     text = get_page(ready_node[1], "metrics")[1]
@@ -102,6 +104,7 @@ def test_documented_metrics_match_those_served(ready_node: tuple[Node, Monitor])
     assert served == [line for line in DOCUMENTED.splitlines() if line.startswith("| `lessor_")]
 
 
+@pytest.mark.slow
 def test_every_metric_changes_with_use(ready_node: tuple[Node, Monitor], monkeypatch: pytest.MonkeyPatch) -> None:
     node, monitor = ready_node
     series = samples(monitor).keys()
@@ -132,6 +135,7 @@ def test_every_metric_changes_with_use(ready_node: tuple[Node, Monitor], monkeyp
     assert samples(monitor).keys() == series, "no use of a node may add time series, which Prometheus keeps for long"
 
 
+@pytest.mark.slow
 def test_the_documented_loss_reasons_are_complete(ready_node: tuple[Node, Monitor]) -> None:
     served = re.findall(r'lessor_losses_total{reason="(\w+)"}', get_page(ready_node[1], "metrics")[1])
     documented = DOCUMENTED.partition("| reason |")[2].partition("\n\n")[0]
@@ -158,6 +162,7 @@ def selected_series(query: str) -> Iterator[tuple[str, str, str]]:
                 yield from ((selector.name, matcher.name, value) for value in matcher.value.split("|"))
 
 
+@pytest.mark.slow
 @needs_linux("the process metrics")
 def test_the_dashboard_and_the_alerts_use_only_existing_metrics(ready_node: tuple[Node, Monitor]) -> None:
     served = {"up", *samples(ready_node[1])}  # Prometheus adds `up` itself

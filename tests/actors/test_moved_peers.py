@@ -49,6 +49,7 @@ def peer(monkeypatch: pytest.MonkeyPatch) -> Iterator[MovingPeer]:
         yield peer
 
 
+@pytest.mark.slow
 @needs_linux("loopback addresses other than 127.0.0.1")
 def test_a_peer_is_found_again_after_another_node_has_taken_its_address(peer: MovingPeer) -> None:
     """ZeroMQ reconnects to the old address on its own, so the link appears healthy."""
@@ -63,6 +64,7 @@ def test_a_peer_is_found_again_after_another_node_has_taken_its_address(peer: Mo
     peer.reach(peer.listen("127.0.0.3", Role.ACCEPTOR), Role.ACCEPTOR)
 
 
+@pytest.mark.slow
 @needs_linux("loopback addresses other than 127.0.0.1")
 def test_peer_is_found_despite_stale_dns_responses(peer: MovingPeer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resolver, "REVALIDATE_S", 0.0)
@@ -79,6 +81,7 @@ def test_peer_is_found_despite_stale_dns_responses(peer: MovingPeer, monkeypatch
     peer.reach(peer.listen("127.0.0.3", Role.ACCEPTOR), Role.ACCEPTOR)
 
 
+@pytest.mark.slow
 @needs_linux("loopback addresses other than 127.0.0.1")
 def test_idle_link_follows_a_peer_to_its_new_address(peer: MovingPeer) -> None:
     """An acceptor's first response to a new leader cannot wait for a reconnect."""

@@ -71,6 +71,7 @@ def test_an_embedded_node_has_its_endpoint_in_its_repr() -> None:
         assert repr(node) == f"<Embedded {node.endpoints}>"
 
 
+@pytest.mark.slow
 def test_a_stopped_node_leaves_no_thread_and_no_open_file(nodes: ClusterFactory) -> None:
     cluster = nodes(1)
     cluster.start()
@@ -85,6 +86,7 @@ def test_a_stopped_node_leaves_no_thread_and_no_open_file(nodes: ClusterFactory)
     until(lambda: open_files() <= files, "the files to be closed")
 
 
+@pytest.mark.slow
 def test_a_node_may_be_stopped_repeatedly_and_by_several_threads(nodes: ClusterFactory) -> None:
     node = nodes(1).start()
     stoppers = [threading.Thread(target=node.stop) for _ in range(4)]
@@ -113,6 +115,7 @@ def test_a_lease_survives_a_restart_of_the_only_node(nodes: ClusterFactory) -> N
         assert other.token > held.token
 
 
+@pytest.mark.slow
 def test_a_node_publishes_its_events_at_its_fifth_port(nodes: ClusterFactory) -> None:
     node = nodes(1).start()
     with make_context() as context:
@@ -134,6 +137,7 @@ def test_a_node_publishes_its_events_at_its_fifth_port(nodes: ClusterFactory) ->
 # --- startup errors --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_second_node_on_the_same_directory_is_refused_and_the_first_continues(nodes: ClusterFactory) -> None:
     cluster = nodes(1)
     node = cluster.start()
@@ -144,6 +148,7 @@ def test_a_second_node_on_the_same_directory_is_refused_and_the_first_continues(
     lock_once(node.endpoints)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", mostly_slow(list(Role)[: limits.PORTS_PER_NODE]))
 def test_a_port_in_use_is_reported_and_nothing_stays_open(nodes: ClusterFactory, role: Role) -> None:
     cluster = nodes(1)
@@ -162,6 +167,7 @@ def test_a_port_in_use_is_reported_and_nothing_stays_open(nodes: ClusterFactory,
     lock_once(cluster.connect_to)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("node", "count", "cluster", "reason"),
     [(2, 3, "lessor", "node 1"), (1, 3, "other", "other"), (1, 5, "lessor", "nodes 1, 2, 3")],
@@ -189,6 +195,7 @@ def test_a_cluster_name_too_long_for_a_status_response_is_refused(tmp_path: Path
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["journal.db", "leases.db"])
 def test_a_damaged_database_is_reported_and_nothing_stays_running(nodes: ClusterFactory, name: str) -> None:
     cluster = nodes(1)
@@ -223,6 +230,7 @@ def test_node_refuses_to_run_with_assertions_disabled(tmp_path: Path) -> None:
 # --- failures --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_failing_role_stops_the_node_and_releases_its_directory(
     nodes: ClusterFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P2
@@ -243,6 +251,7 @@ def test_failing_role_stops_the_node_and_releases_its_directory(
     assert lock_once(cluster.connect_to) > token
 
 
+@pytest.mark.slow
 def test_failing_node_retries_until_its_shutdown_thread_starts(
     nodes: ClusterFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -285,6 +294,7 @@ def test_an_error_while_other_roles_start_is_the_one_reported(tmp_path: Path, mo
 # --- three nodes -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_three_nodes_can_lose_any_one_of_them_without_losing_a_lease(nodes: ClusterFactory) -> None:
     cluster = nodes(3)
     cluster.start()
@@ -307,6 +317,7 @@ def test_three_nodes_can_lose_any_one_of_them_without_losing_a_lease(nodes: Clus
     wait_ports_released(*cluster.endpoints.values())
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_stopped_hands_over_first(nodes: ClusterFactory) -> None:
     cluster = nodes(3)
     cluster.start()
@@ -368,6 +379,7 @@ def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
 # --- embedded --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_embedded_service_removes_its_temporary_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
     with lessor.embedded() as node:
@@ -389,6 +401,7 @@ def test_an_embedded_service_that_cannot_start_removes_its_temporary_directory(
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_an_embedded_service_tries_other_ports_if_its_free_ports_are_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     port = free_port()
     offers = [port, port, free_port()]
@@ -398,6 +411,7 @@ def test_an_embedded_service_tries_other_ports_if_its_free_ports_are_taken(monke
     assert offers == []
 
 
+@pytest.mark.slow
 def test_an_embedded_service_keeps_a_given_directory_and_its_tokens_grow(tmp_path: Path) -> None:  # P5
     port = free_port()
     tokens = []
@@ -410,6 +424,7 @@ def test_an_embedded_service_keeps_a_given_directory_and_its_tokens_grow(tmp_pat
         Node(NodeConfig(2, {2: f"tcp://{HOST}:{port}"}, tmp_path / "data"))
 
 
+@pytest.mark.slow
 def test_secure_embedded_service_accepts_only_its_key_across_restarts(tmp_path: Path) -> None:
     keys = []
     for _ in range(2):
@@ -427,6 +442,7 @@ def test_secure_embedded_service_accepts_only_its_key_across_restarts(tmp_path: 
         assert node.key == ""
 
 
+@pytest.mark.slow
 def test_two_embedded_services_can_run_at_the_same_time(tmp_path: Path) -> None:
     with lessor.embedded() as first, lessor.embedded() as second:
         assert first.endpoints != second.endpoints

@@ -27,6 +27,7 @@ def test_every_role_with_peers_refreshes_its_links(
     until(lambda: len(callers) == 4, "all but the expiry timer")
 
 
+@pytest.mark.slow
 def test_subscriptions_are_read_while_nothing_is_published(nodes: Callable[[int], Nodes]) -> None:  # P10
     """ZeroMQ retains a disconnected subscriber's subscriptions until they are read."""
     cluster = nodes(1)

@@ -84,6 +84,7 @@ def test_a_key_without_rights_reads_and_changes_nothing(
     operator.revoke_key("eve")
 
 
+@pytest.mark.slow
 def test_leader_transfer_and_backup_require_the_operate_right(
     single: Keyed, operator: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -137,6 +138,7 @@ def test_revoking_a_right_or_a_key_takes_effect_immediately(single: Keyed, opera
             carl.leases()
 
 
+@pytest.mark.slow
 @pytest.mark.progress_messages
 def test_a_waiter_and_a_watch_outlast_a_restart_and_log_a_rejected_key(
     single: Keyed, operator: lessor.Client, caplog: pytest.LogCaptureFixture
@@ -163,6 +165,7 @@ def test_a_waiter_and_a_watch_outlast_a_restart_and_log_a_rejected_key(
     operator.revoke_key("wes")
 
 
+@pytest.mark.slow
 def test_commands_that_can_see_nothing_say_so(
     single: Keyed, operator: lessor.Client, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -174,6 +177,7 @@ def test_commands_that_can_see_nothing_say_so(
     operator.revoke_key("ned")
 
 
+@pytest.mark.slow
 def test_client_over_quota_is_refused_while_others_are_served(single: Keyed, operator: lessor.Client) -> None:
     key = register_key(single, operator, "finn", "hold")
     assert operator.allow_key("finn", sessions=1, claims=2)
@@ -197,6 +201,7 @@ def test_client_over_quota_is_refused_while_others_are_served(single: Keyed, ope
     operator.revoke_key("finn")
 
 
+@pytest.mark.slow
 def test_a_byte_quota_is_set_by_the_client_or_the_command(
     single: Keyed, operator: lessor.Client, capfd, monkeypatch
 ) -> None:
@@ -249,6 +254,7 @@ def test_commands_warn_when_a_change_affects_no_client(single: Keyed, operator, 
         assert run_main(capfd, "keys", "revoke", name) == CliResult(0, f"revoked: {name}\n", "")
 
 
+@pytest.mark.slow
 def test_a_refusal_suggests_path_for_a_plain_name_with_a_slash(single: Keyed, operator, capfd, monkeypatch) -> None:
     monkeypatch.setenv("LESSOR_KEY", str(register_key(single, operator, "mia", "hold", under="nightly")))
     monkeypatch.setenv("LESSOR_ENDPOINTS", single.connect_to)
@@ -261,6 +267,7 @@ def test_a_refusal_suggests_path_for_a_plain_name_with_a_slash(single: Keyed, op
     operator.revoke_key("mia")
 
 
+@pytest.mark.slow
 def test_the_command_sets_and_shows_quotas(
     single: Keyed, operator: lessor.Client, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -289,6 +296,7 @@ def busy_count(single: Keyed) -> int:
     return {counter.name: counter.value for counter in node.response.counters}["requests_busy"]
 
 
+@pytest.mark.slow
 def test_rate_limit_throttles_only_the_offending_client(
     single: Keyed, operator: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -310,6 +318,7 @@ def test_rate_limit_throttles_only_the_offending_client(
     operator.revoke_key("gil")
 
 
+@pytest.mark.slow
 def test_feed_delivers_only_events_that_the_subscriber_may_see(single: Keyed, operator: lessor.Client) -> None:
     key = register_key(single, operator, "dora", "see", under="open")
     feed = for_role(single.endpoints[1], Role.FEED)
@@ -358,6 +367,7 @@ def test_feed_delivers_only_events_that_the_subscriber_may_see(single: Keyed, op
             reader.close()
 
 
+@pytest.mark.slow
 def test_stray_message_does_not_leak_another_readers_subscription(single: Keyed, operator: lessor.Client) -> None:
     """After such a message, ZeroMQ would apply the next subscription to the wrong reader."""
     key = register_key(single, operator, "eric", "see", under="open")

@@ -32,6 +32,7 @@ def alias(request):
     return add_django_database(databases.create("sqlite", request))
 
 
+@pytest.mark.slow
 @each_api
 def test_it_is_refused_inside_atomic_and_works_after_the_commit(alias, call):
     results = []

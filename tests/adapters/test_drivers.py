@@ -79,12 +79,14 @@ def check_retry(transaction, database):
     assert database.balance() == 1
 
 
+@pytest.mark.slow
 def test_a_lock_that_is_taken(transaction, database, observer):
     with observer.lock("x"), pytest.raises(lessor.AcquireTimeout):
         transaction.lock("x", timeout=0)
     check_retry(transaction, database)
 
 
+@pytest.mark.slow
 def test_a_lease_that_is_lost(transaction, database, observer):
     def write_and_lose(lease):
         transaction.execute("UPDATE account SET balance = 10")
@@ -97,12 +99,14 @@ def test_a_lease_that_is_lost(transaction, database, observer):
     check_retry(transaction, database)
 
 
+@pytest.mark.slow
 def test_a_newer_token(transaction, database):
     database.run("UPDATE lessor_fencing SET token = token + 1000000 WHERE name <> ''")
     with pytest.raises(StaleToken):
         transaction.lock("x", ttl=600)
 
 
+@pytest.mark.slow
 def test_a_lock_timeout_in_the_database(transaction, database):
     transaction.execute(STOP_WAITING[database.kind])
     with rival(database), pytest.raises(GuardBusy, match=r"timeout|is locked"):
@@ -110,6 +114,7 @@ def test_a_lock_timeout_in_the_database(transaction, database):
     check_retry(transaction, database)
 
 
+@pytest.mark.slow
 def test_a_deadlock_in_the_database(transaction, database):
     if database.kind == "sqlite":
         pytest.skip("it has only one writer")
@@ -131,6 +136,7 @@ def test_a_deadlock_in_the_database(transaction, database):
     check_retry(transaction, database)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transaction", ["REPEATABLE READ"], indirect=True)
 def test_a_snapshot_from_before_the_previous_commit(transaction, database):
     if database.kind == "sqlite" and isinstance(transaction, SqlAlchemy):
@@ -142,6 +148,7 @@ def test_a_snapshot_from_before_the_previous_commit(transaction, database):
     check_retry(transaction, database)
 
 
+@pytest.mark.slow
 def test_autocommit_mode(transaction, setup):
     if isinstance(transaction, Django):
         pytest.skip("its block always begins a transaction")
@@ -149,12 +156,14 @@ def test_autocommit_mode(transaction, setup):
         autocommitting.lock("x", ttl=600)
 
 
+@pytest.mark.slow
 def test_a_missing_table(transaction, database):
     database.run("DROP TABLE lessor_fencing")
     with pytest.raises(lessor.BadRequest, match=r"does not exist.*migrate"):
         transaction.lock("x", ttl=600)
 
 
+@pytest.mark.slow
 def test_ordinary_transactions_cause_no_warning(transaction, database, caplog):
     """Python's own warnings are errors in all tests."""
     warnings = []

@@ -100,6 +100,7 @@ def test_the_lock_is_released_after_the_transaction_has_ended(site, observer, en
     assert (observer.leases(), site.database.balance(), held_at_commit) == ([], balance, [True] * (end == "commit"))
 
 
+@pytest.mark.slow
 def test_a_superseded_commit_comes_before_the_successors_read(site, transaction, observer):
     lease, successors = transaction.lock(NAME, ttl=600), []
 
@@ -128,6 +129,7 @@ def supersede_before_the_fence(site, observer, monkeypatch, name, *, pruned=Fals
     monkeypatch.setattr(Fences, "_lock", lock_late)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pruned", mostly_slow([False, True]))
 def test_a_holder_that_is_superseded_before_its_fence_reads_nothing(site, transaction, observer, monkeypatch, pruned):
     supersede_before_the_fence(site, observer, monkeypatch, NAME, pruned=pruned)
@@ -135,6 +137,7 @@ def test_a_holder_that_is_superseded_before_its_fence_reads_nothing(site, transa
         transaction.lock(NAME, ttl=600)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("history", mostly_slow(["new name", "known name", "pruned", "pruned again"]))
 def test_an_older_snapshot_is_never_read(site, transaction, observer, history):
     if (site.database.kind, site.isolation) == ("mariadb", "SERIALIZABLE"):
@@ -178,6 +181,7 @@ def test_transactions_on_different_names_do_not_wait_for_each_other(site, transa
     site.deposit().result(60)
 
 
+@pytest.mark.slow
 def test_the_lock_outlasts_a_savepoint_that_is_rolled_back(site, transaction, observer):
     transaction.read()
     lease = transaction.roll_back_savepoint(lambda: transaction.lock(NAME, ttl=600))
@@ -188,6 +192,7 @@ def test_the_lock_outlasts_a_savepoint_that_is_rolled_back(site, transaction, ob
     assert (observer.leases(), site.database.balance()) == ([], 1)
 
 
+@pytest.mark.slow
 def test_several_names_are_all_locked_and_fenced(site, transaction, observer):
     first = transaction.lock("a", ttl=600)
     rest = transaction.lock([lessor.write("c"), lessor.write("a"), lessor.write("b", 1)], ttl=600)
@@ -201,6 +206,7 @@ def test_several_names_are_all_locked_and_fenced(site, transaction, observer):
     assert observer.leases() == []
 
 
+@pytest.mark.slow
 def test_failures_name_their_remedy_and_hold_no_lock(site, transaction, observer):
     with observer.lock(NAME), pytest.raises(lessor.AcquireTimeout):
         transaction.lock(NAME, timeout=0)
@@ -233,6 +239,7 @@ def test_a_holder_that_a_relative_has_superseded_reads_nothing(site, transaction
         transaction.lock(name, ttl=600)
 
 
+@pytest.mark.slow
 @RELATIVES
 @pytest.mark.parametrize("is_known", mostly_slow([False, True]))
 def test_an_older_snapshot_never_overwrites_a_relative(site, transaction, name, other, is_known):
@@ -263,6 +270,7 @@ def test_a_parent_sees_a_child_of_any_name(site, transaction, observer, monkeypa
         transaction.lock("account", ttl=600)
 
 
+@pytest.mark.slow
 def test_a_guard_and_an_adapter_share_the_row_of_any_name(site, observer):
     with closing(site.database.connect()) as connection:
         with observer.lock(UNICODE_NAME) as old:
@@ -286,6 +294,7 @@ def test_siblings_neither_wait_for_nor_abort_each_other(site, transaction):
         transaction.commit()
 
 
+@pytest.mark.slow
 def test_a_name_with_a_slash_does_not_supersede_its_prefix(site, transaction, monkeypatch):
     def lock_late(*arguments):
         patch.undo()
@@ -300,6 +309,7 @@ def test_a_name_with_a_slash_does_not_supersede_its_prefix(site, transaction, mo
     assert site.database.balance() == 2
 
 
+@pytest.mark.slow
 def test_pruning_leaves_nothing_of_unused_parents(site):
     site.deposit(("user", 1, "cart")).result(60)
     for _ in range(3):
@@ -307,6 +317,7 @@ def test_pruning_leaves_nothing_of_unused_parents(site):
     assert site.database.run("SELECT count(*) FROM lessor_fencing") == [(1,)]
 
 
+@pytest.mark.slow
 def test_a_table_of_the_previous_release_fences_old_and_new_writers(site, transaction, observer):
     """That release had the table and the rows that `SqlGuard` still uses."""
     site.database.run("DROP TABLE lessor_fencing")

@@ -100,6 +100,7 @@ def queue(pool, observer, resource):
     return waiter
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("with_writer", mostly_slow([False, True]))
 @pytest.mark.parametrize("outer", mostly_slow(KINDS))
 def test_every_pair(api, observer, pool, outer, with_writer):
@@ -176,6 +177,7 @@ def test_a_thread_may_wait_for_the_transaction_of_its_previous_request(observer,
         assert waiter.result().held
 
 
+@pytest.mark.slow
 def test_the_same_name_elsewhere_is_another_lock(node, observer):
     with (
         running_node() as other_node,

@@ -46,6 +46,7 @@ def session(engine):
         yield session
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("through_connection", [False, True])
 def test_objects_are_read_again_and_pending_changes_are_kept(database, session, through_connection):
     account = session.get(Account, 1)
@@ -164,11 +165,13 @@ def test_sessions_inside_a_connections_transaction_keep_the_lock_until_it_ends(e
     assert observer.leases() == []
 
 
+@pytest.mark.slow
 def test_an_abandoned_session_releases_its_lock(engine, observer):
     lock_transaction(orm.Session(engine), "x", ttl=600)
     until(lambda: gc.collect() >= 0 and not observer.leases(), "it is released")
 
 
+@pytest.mark.slow
 def test_scoped_sessions_work(database, engine, observer):
     scoped = orm.scoped_session(orm.sessionmaker(engine))
     assert lock_transaction(scoped, "x").held
@@ -241,6 +244,7 @@ def test_a_write_that_may_commit_after_the_release_warns(request, engine, recwar
             assert ["bind=engine" in str(each.message) for each in recwarn] == [True] * (other_is == "unprotected")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("use_session", [False, True])
 def test_nothing_runs_while_another_task_is_still_locking(database, observer, use_session):
     async def main():

@@ -127,6 +127,7 @@ def test_a_url_selects_its_namespace(tail: str, namespace: str) -> None:
     assert coordinator._client.namespace == namespace
 
 
+@pytest.mark.slow
 def test_names_must_be_text(start: Start) -> None:
     with pytest.raises(ToozError, match=r"names must be UTF-8, got b'\\xff'"):
         start("one").create_group(b"\xff").get()
@@ -303,6 +304,7 @@ def test_a_member_that_was_removed_stays_out(start: Start) -> None:
     assert duplicate.get_members(b"g").get() == set()
 
 
+@pytest.mark.slow
 def test_stop_releases_every_lock_and_locks_work_after_a_restart(node: Embedded) -> None:
     coordinator = coordination.get_coordinator(f"{tooz_url(node.endpoints)}/stopped?timeout=600", b"one")
     early = coordinator.get_lock(b"before the start")
@@ -355,6 +357,7 @@ def test_a_url_may_omit_the_port_and_use_units() -> None:
     assert coordinator._lock_ttl == 90
 
 
+@pytest.mark.slow
 def test_a_url_without_a_namespace_warns_about_the_configured_one(lessor_node, monkeypatch, caplog):
     monkeypatch.setenv("LESSOR_NAMESPACE", "ignored-by-tooz")
     driver = coordination.get_coordinator(lessor_node.endpoints.replace("tcp:", "lessor:"), b"member")

@@ -73,6 +73,7 @@ def test_restored_cluster_keeps_its_state_and_issues_higher_tokens(
         assert status.identity == result.json["cluster_id"]
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_a_restored_cluster_grants_nothing_until_the_longest_lease_is_over(
     backup: Path, restore: Callable[..., Any], tmp_path: Path
@@ -110,6 +111,7 @@ def test_longest_lease_is_required_and_the_error_suggests_a_value(backup: Path, 
     assert "must be between 0 and 7d" in restore(backup, "--longest-lease", "8d").err
 
 
+@pytest.mark.slow
 def test_nothing_is_overwritten_without_the_overwrite_flag(
     backup: Path, service: str, run: Run, restore: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -131,6 +133,7 @@ def flip_bit(data: bytes, offset: int) -> bytes:
     return data[:offset] + bytes([data[offset] ^ 1]) + data[offset + 1 :]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "message"),
     mostly_slow(
@@ -160,6 +163,7 @@ def test_a_damaged_file_is_refused_with_the_reason(
     assert not (tmp_path / "new").exists()
 
 
+@pytest.mark.slow
 def test_backup_dated_in_the_future_is_reported_as_a_clock_error(backup: Path, restore: Callable[..., Any]) -> None:
     """Tokens after a restore are derived from the clock, so that a second restore cannot repeat them."""
     header, data = archive.read_backup(backup)
@@ -169,6 +173,7 @@ def test_backup_dated_in_the_future_is_reported_as_a_clock_error(backup: Path, r
     assert "is dated in the future; correct this machine's clock" in restore(backup, "--longest-lease", "0").err
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_a_full_disk_leaves_no_part_of_a_file_or_directory(
     backup: Path, service: str, run: Run, restore: Callable[..., Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -212,11 +217,13 @@ def test_an_interrupt_leaves_nothing_behind(
     assert backup.exists()
 
 
+@pytest.mark.slow
 def test_backup_is_readable_only_by_its_owner(backup: Path) -> None:
     """It contains session keys."""
     assert backup.stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_second_line_of_a_backup_describes_its_contents(backup: Path, service: str) -> None:
     (status,) = query_status([service], timeout=60).responses
@@ -224,6 +231,7 @@ def test_second_line_of_a_backup_describes_its_contents(backup: Path, service: s
     assert (header["cluster"], header["cluster_id"]) == (status.cluster, status.identity)
 
 
+@pytest.mark.slow
 def test_a_cluster_with_keys_is_backed_up_by_a_client_with_a_key(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -235,6 +243,7 @@ def test_a_cluster_with_keys_is_backed_up_by_a_client_with_a_key(
         assert run(*arguments, str(cluster.key("alice"))).code == exit_codes.OK
 
 
+@pytest.mark.slow
 def test_no_file_is_written_if_the_service_is_unavailable(run: Run, tmp_path: Path) -> None:
     result = run("backup", str(tmp_path / "x"), "--endpoints", DEAD_ENDPOINT, "--request-timeout", "300ms")
     assert result.code == exit_codes.UNAVAILABLE

@@ -124,6 +124,7 @@ def test_the_survivor_of_three_nodes_becomes_a_new_cluster(save: Save, file: Pat
         assert client.acquire("other", timeout=60).token > token
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("members", "joins", "ballots", "watermark", "slot"),
     mostly_slow(
@@ -163,6 +164,7 @@ def test_a_running_node_is_refused(run: Run, data: Path, file: Path) -> None:
     assert list(file.parent.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_a_directory_that_is_not_a_node_is_refused(save: Save, stopped_node: Path, tmp_path: Path) -> None:
     (tmp_path / "empty").mkdir()
     for directory, message in (
@@ -225,6 +227,7 @@ def test_the_backup_is_not_written_into_the_directory(run: Run, stopped_node: Pa
     assert snapshot_directory(stopped_node.parent) == before
 
 
+@pytest.mark.slow
 def test_backup_without_a_leader_suggests_from_data(run: Run, file: Path, data: Path) -> None:
     endpoints = free_endpoints(1) | {2: DEAD_ENDPOINT}
     with Node(NodeConfig(1, endpoints, data)).start():

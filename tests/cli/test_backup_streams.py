@@ -88,6 +88,7 @@ def test_stream_omits_chunks_from_before_a_restart(tmp_path: Path) -> None:
     assert read_backup(tmp_path / "file") == (written, b"new")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("exists", [True, False])
 def test_symlink_is_preserved_and_its_target_is_written(
     *, exists: bool, service: str, run: Run, tmp_path: Path

@@ -79,6 +79,7 @@ def delay(client: lessor.Client, name: str | tuple[str, ...]) -> int:
     return token
 
 
+@pytest.mark.slow
 def test_a_lock_delay_below_a_name_is_explained_and_can_be_ended(client: lessor.Client, cli: Run) -> None:
     token = delay(client, ("a", "b"))
     shown = cli("show", "a")
@@ -129,6 +130,7 @@ def test_a_refusal_to_end_one_block_neither_stops_nor_hides_the_others(client, c
     assert client.try_acquire(("a", "b" if ended["token"] == first else "c")) is not None
 
 
+@pytest.mark.slow
 def test_the_age_of_a_job_includes_the_time_that_the_lease_clock_left_out(client, cli, monkeypatch):
     assert start_job(client, 20 * 3600)
     time_ns = time.time_ns
@@ -138,6 +140,7 @@ def test_the_age_of_a_job_includes_the_time_that_the_lease_clock_left_out(client
     assert "further runs for 14h5" in cli("show", "job").err
 
 
+@pytest.mark.slow
 def test_unblock_needs_a_confirmation_and_never_ends_a_lease(client: lessor.Client, cli: Run) -> None:
     token, lease = delay(client, "x"), client.acquire("y")
     assert cli("break", "x", "--unblock", "--reason", "r").code == exit_codes.USAGE
@@ -150,6 +153,7 @@ def test_unblock_needs_a_confirmation_and_never_ends_a_lease(client: lessor.Clie
     assert client.validate(lease.token) is not None
 
 
+@pytest.mark.slow
 def test_an_older_cluster_still_shows_a_lock_delay(
     client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -161,6 +165,7 @@ def test_an_older_cluster_still_shows_a_lock_delay(
     assert (refused.code, "on every node" in refused.err) == (exit_codes.FAILED, True)
 
 
+@pytest.mark.slow
 def test_a_lock_delay_on_a_marker_is_explained_for_its_job(client: lessor.Client, cli: Run) -> None:
     delay(client, "job.started")
     follow_hint(cli, cli("show", "job").err)

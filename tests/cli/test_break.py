@@ -51,6 +51,7 @@ def test_break_by_token_works_across_namespaces(service: str, run: Run) -> None:
         assert eve.validate(lease.token) is None
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_break_of_a_name_with_several_holders_lists_their_tokens(service: str, client: lessor.Client, run: Run) -> None:
     first, second = client.acquire(read("shared")), client.acquire(read("shared"))
@@ -63,6 +64,7 @@ def test_break_of_a_name_with_several_holders_lists_their_tokens(service: str, c
         lease.release()
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_break_does_not_end_a_lease_on_a_path_below(service: str, client: lessor.Client, run: Run) -> None:
     with client.lock(("top", "part")) as lease:
@@ -87,6 +89,7 @@ def test_break_of_a_free_name_or_an_old_token_fails(service: str, client: lessor
     assert "nobody holds 'y'" in result.err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("typed", "broken"), [("y\n", True), ("n\n", False), ("\n", False), ("", False)])
 def test_break_asks_for_a_confirmation_on_a_terminal(
     typed: str, service: str, client: lessor.Client, run: Run, terminal_input: io.StringIO, *, broken: bool
@@ -111,6 +114,7 @@ def test_break_without_a_terminal_needs_yes(service: str, client: lessor.Client,
         assert client.validate(lease.token) is not None
 
 
+@pytest.mark.slow
 def test_break_prints_the_next_holder(service: str, client: lessor.Client, run: Run) -> None:
     lease = client.acquire("passed", ttl=60)
     with lessor.connect(service, holder="next") as other:

@@ -93,6 +93,7 @@ def test_the_encoding_of_the_file_does_not_matter(contents: bytes, config: Path,
     assert run("config", "show", "--json", "--config", str(config)).out == clean
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "message"),
     mostly_slow(
@@ -125,6 +126,7 @@ def test_an_unreadable_file_is_an_error(tmp_path: Path, run: Run, monkeypatch: p
     assert f"cannot read the configuration file {tmp_path}/none: No such file or directory" in result.err
 
 
+@pytest.mark.slow
 def test_show_lists_each_option_with_its_source(config: Path, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_LOG_LEVEL", "debug")
     result = run("config", "show", "serve", "--config", str(config), "--json")
@@ -137,6 +139,7 @@ def test_show_lists_each_option_with_its_source(config: Path, run: Run, monkeypa
     assert ["serve", "data", "missing"] in [line.split() for line in lines]
 
 
+@pytest.mark.slow
 def test_show_lists_each_configured_option_once(config: Path, run: Run) -> None:
     assert "no options are set" in run("config", "show").err
     lines = run("config", "show", "--config", str(config)).out.splitlines()
@@ -161,6 +164,7 @@ def test_paths_are_expanded_unless_the_literal_one_has_data(
     assert f"line 5: data: using the existing {tmp_path / text} instead" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "problem"), [("$NOT_SET/data", "NOT_SET is not set"), ("~no-user/x", "home directory")]
 )

@@ -52,6 +52,7 @@ def test_every_documented_command_line_is_valid(source: str, line: str, monkeypa
     parse_command_line(line, monkeypatch)
 
 
+@pytest.mark.slow
 def test_the_documented_namespace_and_semaphore_commands_work(service: str, run: Run) -> None:
     for snippet in (
         "lessor namespace create reports",

@@ -436,6 +436,7 @@ def test_json_has_the_findings_and_the_nodes(service: str, doctor: Callable[...,
     assert [{key: entry[key] for key in member} for entry in node["members"]] == [member]
 
 
+@pytest.mark.slow
 def test_doctor_changes_nothing(service: str, client: lessor.Client, doctor: Callable[..., CliResult]) -> None:
     before = client.revision()
     doctor(service)

@@ -38,6 +38,7 @@ def test_hold_prints_its_token_and_releases_on_a_signal(
     assert client.describe("x") == []
 
 
+@pytest.mark.slow
 def test_hold_prints_json_lines_for_programs(service: str, client: lessor.Client) -> None:
     process = lessor_process(*hold(service, "left", "users/42", "--path", "--json"))
     assert process.stdout is not None
@@ -51,6 +52,7 @@ def test_hold_prints_json_lines_for_programs(service: str, client: lessor.Client
     assert (ended["kind"], ended["token"], ended["deadline"]) == ("released", granted["token"], None)
 
 
+@pytest.mark.slow
 def test_hold_reports_a_lost_lease(service: str, client: lessor.Client) -> None:
     """P8: the holder must be notified of the loss."""
     process = lessor_process(*hold(service, "x", "--json"))

@@ -167,6 +167,7 @@ def test_empty_nodes_stop_when_a_restored_node_contacts_them(deployment, tmp_pat
     assert deployment.token() > limits.RESTORE_COUNTER_GAP
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "endpoint", mostly_slow(["127.0.0.1:7411", "tcp://:1", "tcp://127.0.0.1:65535", "tcp://a b:1", "\0"])
 )
@@ -243,6 +244,7 @@ def stalled_learner():
             resume.set()
 
 
+@pytest.mark.slow
 def test_a_restarting_node_never_looks_empty(deployment):
     """A request that arrives while the node loads its data is the first thing that its gateway sees."""
     deployment.start(1, [1], joins=True)
@@ -258,6 +260,7 @@ def test_a_restarting_node_never_looks_empty(deployment):
     assert (status.applied_upto > 0, status.includes(status), status.identity) == (True, True, created["cluster_id"])
 
 
+@pytest.mark.slow
 def test_init_recognizes_a_cluster_that_is_restarting(deployment):
     deployment.start(1, [1], joins=True)
     created = deployment.run("init", "--tokens-above", "5000", "--json").json

@@ -54,12 +54,14 @@ def test_leadership_moves_to_the_named_node_and_leases_are_kept(cluster: Cluster
         lease.renew()
 
 
+@pytest.mark.slow
 def test_without_a_named_node_any_other_node_becomes_leader(cluster: Cluster, run: Run) -> None:
     before, result = transfer(cluster, run)
     assert result.code == exit_codes.OK
     assert result.out.endswith(f" is now the leader (was node {before})\n")
 
 
+@pytest.mark.slow
 def test_an_impossible_transfer_is_refused_with_the_reason(cluster: Cluster, service: str, run: Run) -> None:
     leader, result = transfer(cluster, run, "--to", "{leader}")
     assert (result.code, result.out) == (exit_codes.OK, f"node {leader} is already the leader\n")
@@ -85,6 +87,7 @@ def test_error_suggests_the_address_of_a_leader_missing_from_the_endpoints(clust
     assert until(refused, "the leader is named").code == exit_codes.FAILED
 
 
+@pytest.mark.slow
 def test_a_transfer_to_a_stopped_node_says_where_it_is_missing(cluster: Cluster, run: Run) -> None:
     follower = cluster.wait_for_leader() % 3 + 1
     cluster.kill(follower)

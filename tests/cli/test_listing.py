@@ -84,6 +84,7 @@ def test_show_prints_everything_about_a_lease(
     waiter.join(60)
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_show_of_a_free_name_fails_with_the_same_json_keys(service: str, run: Run) -> None:
     result = run("show", "free", "--json", "--endpoints", service)
@@ -96,6 +97,7 @@ def test_show_of_a_free_name_fails_with_the_same_json_keys(service: str, run: Ru
     assert "nobody holds 'free' in namespace 'default'" in text.err
 
 
+@pytest.mark.slow
 def test_binary_data_is_shown_in_base64_without_control_codes(service: str, client: lessor.Client, run: Run) -> None:
     with client.lock("bytes", data=b"\xff\x00"), client.lock("codes", data=b"\x1b[31m\n"):
         details = run("show", "bytes", "--json", "--endpoints", service).json
@@ -121,6 +123,7 @@ def test_ls_lists_every_lease_by_name(service: str, client: lessor.Client, run: 
         assert [line.split()[0] for line in lines] == ["a", "b"]
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_ls_lists_one_namespace_unless_all_is_given(service: str, client: lessor.Client, run: Run) -> None:
     with lessor.connect(service, namespace="other") as elsewhere, client.lock("here"), elsewhere.lock("there"):
@@ -142,6 +145,7 @@ def test_ls_reports_an_empty_list(service: str, run: Run) -> None:
     assert run("ls", "--json", "--endpoints", service).json == {"leases": [], "mark_count": 0}
 
 
+@pytest.mark.slow
 def test_ls_filters_and_limits_but_shows_whole_queues(
     service: str, client: lessor.Client, lease: lessor.Lease, waiter: threading.Thread, run: Run
 ) -> None:

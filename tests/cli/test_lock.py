@@ -51,6 +51,7 @@ def lock(service: str, name: str, *options: str) -> tuple[str, ...]:
     return ("lock", name, "--endpoints", service, "--ttl", "600", *options, "--")
 
 
+@pytest.mark.slow
 def test_lock_exits_with_the_code_of_the_command(service: str) -> None:
     assert run_process(*lock(service, "x"), "sh", "-c", "exit 7").code == 7
     assert run_process(*lock(service, "x"), "true").code == 0
@@ -72,6 +73,7 @@ def test_command_killed_by_a_signal_exits_with_128_plus_the_signal(service: str)
     assert result.code == exit_codes.SIGNALLED + signal.SIGKILL
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_the_command_gets_the_standard_streams_and_its_token(service: str, client: lessor.Client) -> None:
     with client.lock("x") as before:
@@ -397,6 +399,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "target", "code"),
     mostly_slow(

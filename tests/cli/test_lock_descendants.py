@@ -75,6 +75,7 @@ def run_job(service: str, grace: str, action: str = "exit 3", *step_arguments: s
                     os.killpg(process.pid, signal.SIGKILL)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", mostly_slow(SIGNALS), ids=lambda number: number.name)
 @pytest.mark.parametrize("target", mostly_slow(["group", "lessor", "command"]))
 def test_a_cleanup_gets_no_second_signal_and_keeps_the_lock(
@@ -119,6 +120,7 @@ def is_pending(pid: int, number: int) -> bool:
     return bool(int(mask, 16) >> (number - 1) & 1)
 
 
+@pytest.mark.slow
 def test_the_command_gets_the_groups_sigterm_once_and_later_ones_too(service: str) -> None:
     require_linux("adopting orphans")
     command = ("lock", "x", "--endpoints", service, "--ttl", "600", "--", sys.executable, "-c", STEP)
@@ -140,6 +142,7 @@ def list_children(pid: int) -> set[int]:
     return {process.pid for process, parent in processes._scan_processes().items() if parent == pid}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", mostly_slow(["lessor", "group"]))
 @pytest.mark.parametrize("number", mostly_slow([signal.SIGTERM, signal.SIGKILL]), ids=lambda number: number.name)
 def test_the_command_gets_one_sigterm_after_the_witness_was_killed(service: str, number: int, target: str) -> None:

@@ -27,6 +27,7 @@ def pages(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     return {path.stem: path for path in directory.iterdir()}
 
 
+@pytest.mark.slow
 def test_each_command_has_a_page_with_its_options(pages: dict[str, Path]) -> None:
     assert set(pages) == {"lessor", *["-".join(["lessor", *name.split()]) for name in commands()]}
     for name, parser in commands().items():

@@ -39,6 +39,7 @@ def use_permit(client: lessor.Client, limit: int = 2, timeout: float = 0, per: s
         pass
 
 
+@pytest.mark.slow
 def test_ls_only_counts_marks_unless_asked(client: lessor.Client, cli: Run) -> None:
     do_once(client, "webhook", "7")
     use_permit(client)
@@ -85,6 +86,7 @@ def test_marks_are_printed_before_the_next_page_is_fetched(
         json.loads(result.out)
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_a_hint_stops_counting_marks(client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LIST_SEARCH_MAX", 2)
@@ -95,6 +97,7 @@ def test_a_hint_stops_counting_marks(client: lessor.Client, cli: Run, monkeypatc
     assert "at least 4 marks" in cli("break", "webhook", "--reason", "replay", "--yes").err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["name", "token"])
 def test_a_mark_is_explained_and_cleared(client: lessor.Client, cli: Run, by: str) -> None:
     do_once(client, "event")
@@ -108,6 +111,7 @@ def test_a_mark_is_explained_and_cleared(client: lessor.Client, cli: Run, by: st
     assert do_once(client, "event")
 
 
+@pytest.mark.slow
 def test_a_window_is_explained_and_clearing_it_serves_its_waiter(client: lessor.Client, cli: Run) -> None:
     use_permit(client, 1)
     with ThreadPoolExecutor() as threads:
@@ -119,6 +123,7 @@ def test_a_window_is_explained_and_clearing_it_serves_its_waiter(client: lessor.
         waiter.result()
 
 
+@pytest.mark.slow
 def test_break_clears_only_the_marks_below_a_path(
     client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -141,6 +146,7 @@ def test_break_clears_only_the_marks_below_a_path(
     assert lease.release()
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_permits_do_not_push_a_loss_out_of_top(
     service: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
@@ -156,6 +162,7 @@ def test_permits_do_not_push_a_loss_out_of_top(
     assert result.overview.marks == 5
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_status_and_restore_count_marks(client: lessor.Client, cli: Run, run: Run, tmp_path: Path) -> None:
     do_once(client, "event")
@@ -201,12 +208,14 @@ def test_doctor_warns_before_each_quota_and_clearing_is_audited(
     assert [line[-8:] for line in caplog.messages if "marks_cleared" in line] == ["ticket 1", "ticket 2"]
 
 
+@pytest.mark.slow
 def test_a_command_that_max_hold_stops_has_lost_its_lease(service: str, client: lessor.Client) -> None:
     times = ("--ttl", "600", "--max-hold", "200", "--grace", "199.9")
     assert run_process("lock", "job", "--endpoints", service, *times, "--", "sleep", "60").code == exit_codes.LEASE_LOST
     assert until(lambda: client.about("job").lapse, "the loss is recorded").cause == "held_too_long"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("timeout", "code"), [("0", 121), ("10m", 0)])
 def test_every_outwaits_an_outage_only_with_a_timeout(cli: Run, monkeypatch, timeout, code) -> None:
     monkeypatch.setattr(lessor.Client, "describe", Mock(side_effect=lessor.Unavailable("down", indefinite=False)))

@@ -200,6 +200,7 @@ def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixt
     assert "node 4 is no longer a member and can be stopped" in members.status()
 
 
+@pytest.mark.slow
 def test_a_node_is_joining_until_its_status_shows_the_admission(
     members: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -83,6 +83,7 @@ def test_unanswered_query_names_the_endpoints(run: Run) -> None:
     assert result.err == f"lessor ls: the service is unavailable: no response from {DEAD_ENDPOINT}\n"
 
 
+@pytest.mark.slow
 def test_default_endpoint_gets_a_hint_about_the_option(monkeypatch: pytest.MonkeyPatch, run: Run) -> None:
     monkeypatch.setattr("lessor.cli.errors.DEFAULT_ENDPOINTS", DEAD_ENDPOINT)
     assert DEFAULT_ENDPOINTS != DEAD_ENDPOINT
@@ -133,6 +134,7 @@ def test_without_a_leader_the_missing_nodes_are_named(run: Run) -> None:
         assert "may have taken effect" not in run("break", "x", "--reason", "r", "--yes", *target_args).err
 
 
+@pytest.mark.slow
 def test_read_only_commands_change_nothing(service: str, client: lessor.Client, run: Run, tmp_path: Path) -> None:
     assert set(COMMANDS) >= READ_ONLY_COMMANDS
     with client.lock("x"):

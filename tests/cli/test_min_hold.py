@@ -187,6 +187,7 @@ def test_only_a_lease_on_the_job_itself_causes_a_quiet_skip(service: str, client
         assert "'jobs' is held by" in run(*job(service, "--path", "/jobs/backup")).err
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_commands_point_to_the_marker_and_to_a_way_to_rerun(service: str, client: lessor.Client, run: Run) -> None:
     client.singleton("backup", min_hold="1h")(lambda: None)()

@@ -12,6 +12,7 @@ pytestmark = pytest.mark.shared_node
 HINT = "is treated as a plain name; pass --path if you mean the path '/users/42', which is in use"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command", mostly_slow(["show", "break --yes --reason test", "semaphore show", "register get"])
 )

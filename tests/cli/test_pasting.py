@@ -99,6 +99,7 @@ def test_no_shell_runs_a_part_of_a_name(program):
         assert re.fullmatch("(<.*#>)?", result.stdout)
 
 
+@pytest.mark.slow
 @each_path
 def test_errors_logs_and_reprs_name_the_lock_in_pythons_syntax(client, caplog, path):
     caplog.set_level(logging.INFO, "lessor")
@@ -156,6 +157,7 @@ def shell(run, node, client):
     return Shell(run, node.endpoints, client.namespace)
 
 
+@pytest.mark.slow
 @each_path
 def test_a_name_in_a_message_of_the_cli_selects_the_same_lock(shell, client, path):
     name = format_shell_name(path)
@@ -165,6 +167,7 @@ def test_a_name_in_a_message_of_the_cli_selects_the_same_lock(shell, client, pat
         assert f"{name} is not free: held by me" in shell.type("lock", name, "--timeout 0 -- true")
 
 
+@pytest.mark.slow
 @each_path
 def test_the_commands_for_a_semaphore(shell, client, path):
     name = format_shell_name(path)
@@ -182,6 +185,7 @@ def test_the_commands_for_a_semaphore(shell, client, path):
         assert "the-holder" in shell.paste(shell.type("semaphore show", name), "show")
 
 
+@pytest.mark.slow
 @each_path
 def test_the_commands_for_a_register(shell, client, path):
     name = format_shell_name(path)
@@ -192,6 +196,7 @@ def test_the_commands_for_a_register(shell, client, path):
         assert "the-holder" in shell.paste(shell.type("register erase", name, "--token 999999999"), "show")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["show", "lock", "break", "doctor"])
 def test_the_command_that_ends_a_lock_delay(shell, client, source):
     path = ODD_PATHS[-1]
@@ -222,6 +227,7 @@ def test_the_commands_that_end_a_pinned_lease(shell, client, source, command):
     client.unpin(path, "-the entity")  # `lessor doctor` sees all namespaces
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["show", "doctor"])
 def test_the_command_that_lets_a_job_run_again(shell, client, source):
     path = ODD_PATHS[-1]
@@ -231,6 +237,7 @@ def test_the_command_that_lets_a_job_run_again(shell, client, source):
     assert client.leases() == []
 
 
+@pytest.mark.slow
 def test_the_commands_for_a_namespace(shell, client):
     name = f"-- {shlex.quote(client.namespace)}"
     missing = shell.type("namespace alter", "--ttl-max 1h", name, namespace=False)
@@ -255,6 +262,7 @@ def test_the_command_that_creates_a_missing_key_file(run, tmp_path, missing):
     KeyDirectory(keys, 1)
 
 
+@pytest.mark.slow
 def test_the_commands_for_keys(run, monkeypatch, tmp_path):
     with running_node(secure=True) as node:
         key = tmp_path / "admin key"
@@ -284,6 +292,7 @@ def test_a_misplaced_secret_is_not_recommended(monkeypatch, tmp_path):
     assert secret not in recommend(parse("ls", "--endpoints", "local:locks", "--key", secret), "ls")
 
 
+@pytest.mark.slow
 def test_a_command_overrides_the_settings_that_would_select_another_lock(tmp_path):
     config = tmp_path / "config.toml"
     config.write_text('namespace = "shop"\npath = true\n[show]\nnamespace = "default"\npath = false\n')
@@ -292,6 +301,7 @@ def test_a_command_overrides_the_settings_that_would_select_another_lock(tmp_pat
     assert (get_path(options), options.namespace) == (("a/b",), "default")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["url", "file", "environment"])
 def test_a_command_keeps_the_settings_that_it_was_given(run, node, monkeypatch, tmp_path, source):
     namespace, config = uuid.uuid4().hex, tmp_path / "my config.toml"
@@ -316,6 +326,7 @@ def test_the_command_that_a_waiter_logs_after_a_restore(shell, client):
         assert "the-holder" in shell.paste(text, "show")
 
 
+@pytest.mark.slow
 def test_a_client_without_a_leader_sends_doctor_to_its_own_cluster(run, tmp_path):
     cluster = {node: f"tcp://127.0.0.1:{free_port()}" for node in (1, 2, 3)}
     with (

@@ -193,6 +193,7 @@ def test_every_test_module_can_be_imported(monkeypatch: pytest.MonkeyPatch) -> N
     run_on_macos("-m", "pytest", "-qq", "--collect-only")
 
 
+@pytest.mark.slow
 def test_a_child_exits_with_its_parent() -> None:
     program = """
 import os, time
@@ -211,6 +212,7 @@ else:
     assert (result.returncode, result.stdout, result.stderr) == (-signal.SIGKILL, b"", b"")
 
 
+@pytest.mark.slow
 def test_output_waits_for_a_stopped_terminal_without_spinning() -> None:
     program = """
 import os, termios

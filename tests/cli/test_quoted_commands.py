@@ -76,6 +76,7 @@ def find_problem(words, *, is_whole):
     return ""
 
 
+@pytest.mark.slow
 def test_every_quoted_command_exists_and_every_recommended_command_line_parses():
     commands = [(path, *found) for path, source in read_sources().items() for found in list_commands(source)]
     assert len(commands) > 200
@@ -98,6 +99,7 @@ def test_a_wrong_command_is_found(source):
     assert find_problem(words, is_whole=is_whole)
 
 
+@pytest.mark.slow
 def test_every_recommended_installation_names_an_extra_or_its_package():
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["optional-dependencies"]
     source = "\n".join(read_sources().values())

@@ -80,6 +80,7 @@ def test_a_server_starts_from_the_backup_and_its_previous_files_are_kept(run, pi
     assert (read_report("data"), read_report(previous), Path("data/.pgpass").exists()) == (b"saved", b"later", True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("garbage", [b"", b"garbage" * 1000], ids=["emptied", "overwritten"])
 def test_damaged_files_can_be_replaced(run, garbage):
     for path in Path("data").glob("*.db"):
@@ -87,6 +88,7 @@ def test_damaged_files_can_be_replaced(run, garbage):
     assert "its previous files are in data/before-restore-" in run("restore", "backup", *ONE).out
 
 
+@pytest.mark.slow
 def test_a_server_keeps_its_name(run):
     DataDirectory("empty", identity := Identity("shop", 1, (1,))).close()
     assert run("restore", "backup", "--data", "empty", *ONE[2:]).code == 0
@@ -94,6 +96,7 @@ def test_a_server_keeps_its_name(run):
         assert directory.joined
 
 
+@pytest.mark.slow
 def test_the_variables_of_the_image_replace_nothing(run, refusal, monkeypatch):
     monkeypatch.setenv("LESSOR_DATA", "data")
     assert "missing --cluster" in refusal("backup", *ONE[2:])
@@ -104,6 +107,7 @@ def test_the_variables_of_the_image_replace_nothing(run, refusal, monkeypatch):
     assert run("restore", "backup", "--cluster", "1=h1:7411", *ONE[2:]).code == 0
 
 
+@pytest.mark.slow
 def test_mistakes_change_nothing(refusal):
     Path("short").write_bytes(Path("backup").read_bytes()[:-1])
     for arguments, message in {
@@ -144,6 +148,7 @@ def test_a_directory_in_use_is_refused(refusal):
         assert "stop the server first" in refusal("new/node1", "--data", "data")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["node.db", "journal.db", "leases.db"])
 def test_a_damaged_or_mixed_part_is_refused(refusal, name):
     file = Path("new/node1", name)
@@ -167,6 +172,7 @@ def test_a_part_can_come_from_tar(run, refusal, pipe):
     assert Path("data/leases.db").read_bytes() == Path("new/node2/leases.db").read_bytes(), "no migration may run"
 
 
+@pytest.mark.slow
 def test_a_part_cannot_be_installed_again_once_its_node_has_run(run, refusal):  # P1, P5
     install = "new/node1", "--data", "data"
     assert [run("restore", *install).code for _ in range(2)] == [0, 0]

@@ -27,6 +27,7 @@ def restore(service: str, endpoint: str, run: Run, tmp_path: Path) -> list[str]:
     return ["restore", backup, "--cluster", f"1={endpoint}", "--into", str(tmp_path), "--longest-lease", "1h"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), ("--json",)], ids=["text", "json"])
 @pytest.mark.parametrize(
     ("longest_lease", "clients"), mostly_slow([("1h", ""), ("0", ", and stop all of its clients")])

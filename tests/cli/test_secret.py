@@ -99,6 +99,7 @@ def test_the_secret_is_all_that_a_client_needs(node, run, monkeypatch):
         connect()
 
 
+@pytest.mark.slow
 def test_a_client_prefers_its_key_and_gets_only_its_rights(line, run, monkeypatch):
     monkeypatch.setenv("LESSOR_KEY", line)
     assert all(entry() for entry in ENTRY_POINTS)
@@ -107,6 +108,7 @@ def test_a_client_prefers_its_key_and_gets_only_its_rights(line, run, monkeypatc
         client.try_acquire("x")
 
 
+@pytest.mark.slow
 def test_issuing_again_adds_a_key_but_no_right(node, run, tmp_path):
     first = run("keys", "issue", "monitor", "--right", "see", "--claims", "5", "--json").json
     second = run("keys", "issue", "monitor", "--json").json
@@ -133,6 +135,7 @@ def test_a_reserved_or_invalid_name_gets_no_key(run, monkeypatch, name):
     assert (result.code, result.out) == (2, "")
 
 
+@pytest.mark.slow
 def test_a_cluster_without_keys_issues_none(run, service):
     assert "requires a cluster with keys" in run("keys", "issue", "shop", "--endpoints", service).err
 
@@ -219,6 +222,7 @@ def job():
     return lessor.recipes.job_lease().namespace
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", mostly_slow(["secret", "variable", "configure", "argument"]))
 def test_objects_and_pickles_hold_no_secret(node, line, monkeypatch, caplog, source):
     cloudpickle = pytest.importorskip("cloudpickle")  # as Dask and Ray do, it sends the decorator's settings
@@ -243,6 +247,7 @@ def test_objects_and_pickles_hold_no_secret(node, line, monkeypatch, caplog, sou
     assert [pickle.loads(data)() for data in pickles[:2]] == ["shop"] * 2, "the receiver uses its own key"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_configured", [False, True])
 def test_a_function_that_was_sent_without_its_key_never_gets_the_secrets_rights(line, monkeypatch, is_configured):
     cloudpickle = pytest.importorskip("cloudpickle")
@@ -274,6 +279,7 @@ def test_the_secret_is_not_taken_for_a_public_key(run, monkeypatch, tmp_path):
     assert "not a public key" in result.err
 
 
+@pytest.mark.slow
 def test_doctor_does_not_warn_about_its_own_namespace(node, run, caplog):
     settings._warn_ignored.cache_clear()
     run("doctor")

@@ -52,6 +52,7 @@ def test_show_lists_all_readers_and_the_queue(
         second.release()
 
 
+@pytest.mark.slow
 def test_show_explains_what_blocks_the_first_waiter(
     service: str, client: lessor.Client, other: lessor.Client, run: Run
 ) -> None:

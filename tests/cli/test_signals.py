@@ -7,6 +7,8 @@ import subprocess
 import sys
 import time
 
+import pytest
+
 from ..support.children import default_signal_handling
 from ..support.processes import process_state
 from ..support.waiting import until
@@ -43,6 +45,7 @@ def test_process_stopped_past_its_timeout_receives_no_spurious_signal() -> None:
         process.kill()
 
 
+@pytest.mark.slow
 def test_ctrl_c_is_recognized_as_coming_from_the_terminal() -> None:
     """The child command has already received it, and must not get it twice."""
     master, child_end = pty.openpty()

@@ -29,6 +29,7 @@ def test_status_of_a_healthy_node_is_complete(service: str, run: Run) -> None:
     assert isinstance(node["counters"], dict)
 
 
+@pytest.mark.slow
 def test_status_prints_a_line_for_each_endpoint(service: str, run: Run) -> None:
     result = run("status", "--endpoints", f"{service},{DEAD_ENDPOINT}")
     header, responsive, unresponsive, listening, stored, _lapsed, version, *_conditions = result.out.splitlines()
@@ -41,6 +42,7 @@ def test_status_prints_a_line_for_each_endpoint(service: str, run: Run) -> None:
     assert version.startswith("state version ")
 
 
+@pytest.mark.slow
 def test_status_counts_everything_that_is_stored(service: str, client: lessor.Client, run: Run) -> None:
     client.create_namespace("counted")
     client.create_semaphore("seats", 2)
@@ -60,6 +62,7 @@ def test_status_counts_everything_that_is_stored(service: str, client: lessor.Cl
     )
 
 
+@pytest.mark.slow
 def test_status_reports_the_size_of_the_state(service: str, client: lessor.Client, run: Run) -> None:
     lease = client.acquire("x")
     lease.write(b"z" * 60_000)
@@ -79,6 +82,7 @@ def test_unresponsive_node_has_the_same_json_keys(run: Run) -> None:
     assert all(value is None for key, value in node.items() if key not in ("endpoint", "error"))
 
 
+@pytest.mark.slow
 def test_status_fails_unless_a_majority_responds(service: str, run: Run) -> None:
     """One responsive node does not prove that the service works."""
     assert run("status", "--endpoints", f"{service},{DEAD_ENDPOINT}").code == exit_codes.FAILED

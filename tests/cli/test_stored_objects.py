@@ -64,6 +64,7 @@ def test_a_semaphore_is_created_listed_updated_and_deleted(client: lessor.Client
     assert "no semaphores have been created" in cli("semaphores").err
 
 
+@pytest.mark.slow
 def test_forced_deletion_of_a_semaphore_needs_a_confirmation(client: lessor.Client, cli: Run) -> None:
     client.create_semaphore("used", 2)
     lease = client.acquire(units("used", 1))
@@ -130,6 +131,7 @@ def test_a_register_is_written_under_a_token_and_read_without_one(client: lessor
     assert "no registers in namespace" in cli("register", "ls").err
 
 
+@pytest.mark.slow
 def test_register_writes_with_an_old_token_are_refused(client: lessor.Client, cli: Run) -> None:
     """P5: the register is fenced."""
     with client.lock("fenced") as old:
@@ -142,6 +144,7 @@ def test_register_writes_with_an_old_token_are_refused(client: lessor.Client, cl
         assert "erased" in cli("register", "erase", "fenced", "--token", str(lease.token)).out
 
 
+@pytest.mark.slow
 def test_register_put_stores_binary_data_from_stdin(
     client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -180,6 +183,7 @@ def test_conflicting_namespace_settings_are_refused(cli: Run) -> None:
     assert "the default TTL is longer than the maximum TTL" in result.err
 
 
+@pytest.mark.slow
 def test_forced_drop_of_a_namespace_needs_a_confirmation(service: str, cli: Run) -> None:
     assert cli("namespace", "create", "busy").code == exit_codes.OK
     with lessor.connect(service, "busy", holder="bee") as bee:
@@ -194,6 +198,7 @@ def test_forced_drop_of_a_namespace_needs_a_confirmation(service: str, cli: Run)
 # --- sessions --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_sessions_are_listed_with_their_number_of_leases(service: str, cli: Run) -> None:
     with (

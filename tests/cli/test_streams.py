@@ -63,6 +63,7 @@ def dropped_line(lines: int) -> str:
     return f"{lines} dropped\n"
 
 
+@pytest.mark.slow
 def test_lines_wait_for_the_reader_and_dropped_lines_are_counted(pipe: Pipe) -> None:
     stream = NonBlockingWriter(pipe.write_end, dropped_line)
     total = streams.QUEUE_SIZE_MAX + 2_000

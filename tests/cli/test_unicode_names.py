@@ -63,6 +63,7 @@ def test_json_is_exact(service, client, run):
         assert run("show", UNICODE_NAME, "--endpoints", service, "--json").json["path"] == [UNICODE_NAME]
 
 
+@pytest.mark.slow
 @pytest.mark.own_node
 def test_top(service, client, run, monkeypatch):
     pytest.importorskip("rich")

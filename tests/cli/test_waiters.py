@@ -16,6 +16,7 @@ from .commands import Run, run_process
 pytestmark = pytest.mark.shared_node
 
 
+@pytest.mark.slow
 def test_show_tells_a_crashed_holder_from_a_detached_lease(client: lessor.Client, run: Run, service: str) -> None:
     def show(*arguments):
         return run("show", "--endpoints", service, *arguments)
@@ -29,6 +30,7 @@ def test_show_tells_a_crashed_holder_from_a_detached_lease(client: lessor.Client
         assert [(one["passed_over"], one["any_of"]) for one in row["waiting"]] == [(True, {"count": 2, "size": 2})]
 
 
+@pytest.mark.slow
 def test_a_nested_lock_does_not_wait_behind_a_waiter_that_could_return(client: lessor.Client, service: str) -> None:
     crash_while_holding_and_waiting(client, service, session_timeout=600)
     client.release(client.describe("deliberate")[0].token)

@@ -96,6 +96,7 @@ class LeaseClock:
         return start + max(0.0, value - low) / rate if rate else start
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", mostly_slow(range(6)))
 def test_no_lease_counts_as_held_after_the_lease_clock_reaches_its_end(block: int) -> None:
     for seed in range(20 * block, 20 * block + 20):

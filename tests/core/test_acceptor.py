@@ -338,6 +338,7 @@ def paginate(votes: list[Vote], slots_max: int, bytes_max: int) -> list[tuple[Vo
     return pages
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sizes", [(1,) * 7, (5,) * 7, (0,) * 7, (20, 1, 1, 20, 1, 1, 1), (1, 2, 3, 4, 5, 6, 7)], ids=str
 )
@@ -370,6 +371,7 @@ def test_pages_of_promises_and_fetches_contain_everything_once(
 # --- truncation ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("retain", [(4, 1000), (1000, 20), (4, 20), (1, 1), (8, 8)], ids=str)
 def test_the_journal_is_truncated_to_its_limits_but_never_beyond_the_saved_state(
     retain: tuple[int, int], monkeypatch: pytest.MonkeyPatch

@@ -49,6 +49,7 @@ def leases(monkeypatch):
     return StateDriver(version=versions.LATEST)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("burst", mostly_slow(BURSTS))
 def test_a_burst_is_spread_over_entries_with_the_same_result(leases, burst):
     older = StateDriver(version=versions.BOUNDED_WORK - 1)
@@ -97,6 +98,7 @@ def test_nothing_is_promised_about_a_session_that_has_ended(leases):  # P3, P4
     assert isinstance(leases.claim(other, f"n{COUNT}"), Denied)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("burst", mostly_slow([backlogs.session_expiry, backlogs.detachment, backlogs.session_break]))
 @pytest.mark.parametrize(
     "operation",

@@ -28,6 +28,7 @@ from ..support.wire_values import random_instance
 from .support.first_release import check_first_release_fields
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", mostly_slow([Response, Notice, EventPage, Event]))
 def test_no_message_has_a_field_that_the_first_release_does_not_know(kind: type) -> None:
     rng = Random(1)

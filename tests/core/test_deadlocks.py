@@ -212,6 +212,7 @@ def test_a_task_with_many_claims_is_searched_once_within_the_limit(
     assert claims.by_number.lookups <= 2 * 25 + 10, "each claim is examined once as a waiter and once as a blocker"
 
 
+@pytest.mark.slow
 def test_a_deadlock_through_a_task_with_many_blocking_claims_is_found() -> None:
     tasks = Tasks(2)
     for index in range(60):

@@ -209,6 +209,7 @@ def restore_older_copy(cluster: Cluster) -> tuple[int, int, int]:
     return leader, other, third
 
 
+@pytest.mark.slow
 def test_a_node_with_an_older_copy_of_its_disk_stops_before_it_votes(cluster: Cluster) -> None:  # P1
     leader, other, _ = restore_older_copy(cluster)
     cluster.start(other)
@@ -228,6 +229,7 @@ def test_a_node_with_an_older_copy_of_its_disk_stops_before_it_votes(cluster: Cl
     assert cluster.nodes[other].stopped, "it stays stopped"
 
 
+@pytest.mark.slow
 def test_the_node_can_restart_with_its_newest_disk(cluster: Cluster) -> None:
     """Messages that it sent while running on the older copy have no effect."""
     (leader,) = cluster.leaders()
@@ -272,6 +274,7 @@ def test_without_the_comparison_two_values_are_chosen(monkeypatch: pytest.Monkey
     assert conflicts == 2
 
 
+@pytest.mark.slow
 def test_a_peer_remembers_the_journal_after_its_own_restart(cluster: Cluster) -> None:  # P1
     leader, other, _ = restore_older_copy(cluster)
     cluster.kill(leader)
@@ -295,6 +298,7 @@ def test_a_node_waits_for_a_briefly_stalled_peer(cluster: Cluster) -> None:  # P
     assert not cluster.conflicts
 
 
+@pytest.mark.slow
 def test_a_node_does_not_wait_forever_for_a_peer_that_hangs(cluster: Cluster) -> None:
     (leader,) = cluster.leaders()
     other = leader % 3 + 1
@@ -321,6 +325,7 @@ def test_a_copy_from_before_the_upgrade_is_also_detected() -> None:
     assert cluster.nodes[other].stopped
 
 
+@pytest.mark.slow
 def test_a_cluster_can_restart_from_simultaneous_copies_of_all_disks(cluster: Cluster) -> None:
     copies = {number: deepcopy(node.disk) for number, node in cluster.nodes.items()}
     cluster.run(2_000)

@@ -32,6 +32,7 @@ def service(monkeypatch):
     check_consistent(service.state)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("operation", "is_free"),
     [

@@ -60,6 +60,7 @@ def test_p4_a_deadline_counts_from_the_tick_after_its_message_so_it_is_never_ear
     assert core.step(Tick(START_MS + 1_300)) == EXPIRY_DUE
 
 
+@pytest.mark.slow
 def test_the_timer_is_active_only_on_the_leader_whatever_the_order_of_messages() -> None:
     sent: tuple[Any, ...] = (
         OWN_BALLOT,

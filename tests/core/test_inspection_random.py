@@ -41,6 +41,7 @@ def check_queries(state: StateMachine, rng: Random) -> None:
     assert (state.snapshot(), list(state.claims.queues)) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", quick_and_deep_seeds(3, 12))
 @pytest.mark.parametrize("cls", [HistoryGenerator, MarkHistoryGenerator])
 def test_any_query_on_any_state_has_a_valid_result(

@@ -126,6 +126,7 @@ def test_votes_are_counted_only_within_the_window_ahead() -> None:
 # --- the watermark rule ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_watermark_applies_only_what_this_node_accepted_under_exactly_its_ballot() -> None:
     """P1 (decision 6), for every order of vote and watermarks. The highest watermark of the highest ballot wins."""
     watermarks = [Watermark(ballot, upto) for ballot in BALLOTS for upto in (0, 1)]
@@ -142,6 +143,7 @@ def test_a_watermark_applies_only_what_this_node_accepted_under_exactly_its_ball
                 assert_applied_upto(learner, int(applied), order)
 
 
+@pytest.mark.slow
 def test_a_watermark_over_many_slots_stops_at_the_first_vote_of_another_ballot() -> None:
     """P1, for every assignment of ballots to four slots, including one without a vote."""
     for ballots in product((None, LOWER, TERM, HIGHER), repeat=4):
@@ -295,6 +297,7 @@ def test_events_after_the_first_are_batched_and_published_once_in_order() -> Non
     assert [number for _, number in published] == list(range(1, revision + 1))
 
 
+@pytest.mark.slow
 def test_the_timer_of_a_leader_is_never_set_later_than_the_next_deadline() -> None:
     """P4 holds without the timer, but no lease would ever expire. The timer gets no redundant messages."""
     history = sample_history().log
@@ -431,6 +434,7 @@ def test_the_summary_reports_the_chosen_and_the_applied_slot() -> None:
         assert (summary.sessions, summary.held, summary.waiting) == (max(applied - 1, 0), 0, 0)
 
 
+@pytest.mark.slow
 def test_summary_updates_to_the_gateway_are_rate_limited() -> None:
     """P10, for every pattern and interval of changes. A delayed summary is sent once it is due."""
     every = limits.SUMMARY_INTERVAL_MS

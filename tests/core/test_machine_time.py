@@ -122,6 +122,7 @@ def test_a_hundred_thousand_short_lived_names_leave_nothing_behind(monkeypatch: 
     assert len(leases.state.snapshot()) < quiet + 50
 
 
+@pytest.mark.slow
 def test_repeated_renewals_do_not_grow_the_state() -> None:  # P10
     leases = StateDriver()
     anna = leases.session(timeout_ms=60_000)

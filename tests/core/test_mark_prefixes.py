@@ -34,6 +34,7 @@ def test_one_page_covers_a_name_however_many_other_marks_there_are(monkeypatch):
             assert (page.count, page.cursor) == (count, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("buckets", [1, 3, 1000])
 def test_the_index_yields_each_mark_below_a_path_once_and_in_order(monkeypatch, buckets):
     for name, value in {"BUCKETS": buckets, "DEPTH_MAX": 2}.items():

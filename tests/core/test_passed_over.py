@@ -9,6 +9,7 @@ from lessor.core.state.sorted_queue import AppendQueue, SortedQueue
 from lessor.core.wire.codec import INT_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [AppendQueue, SortedQueue])
 @pytest.mark.parametrize("seed", range(5))
 def test_a_shortlist_never_changes_the_head(monkeypatch, kind, seed):  # P1, P7

@@ -64,6 +64,7 @@ def test_all_windows_begin_when_the_last_limit_has_room(service):
     assert (used(service, "shared"), used(service, "alice")) == (0, 1)
 
 
+@pytest.mark.slow
 @EITHER_ORDER
 @pytest.mark.parametrize("is_busy", [False, True])
 def test_a_user_who_waits_for_her_own_limit_does_not_hold_up_a_shared_one(service, pair, is_busy):

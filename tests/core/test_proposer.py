@@ -264,6 +264,7 @@ def test_p1_every_message_in_every_stage_follows_its_rule(scenario: Scenario, me
             proposer = scenario.build()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.name)
 def test_p1_messages_for_another_stage_have_no_effect(scenario: Scenario) -> None:
     proposer = scenario.build()
@@ -288,6 +289,7 @@ def test_p1_messages_for_another_stage_have_no_effect(scenario: Scenario) -> Non
         assert pickle.dumps(proposer.core) == before, f"{scenario.name}: {message}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.name)
 def test_the_next_tick_is_never_in_the_past_so_no_role_spins(scenario: Scenario) -> None:
     for random, gap_ms in product(

@@ -149,6 +149,7 @@ def test_p1_repeated_pages_of_a_promise_change_nothing() -> None:
     assert [entry for _, entry in drain(proposer)][:4] == [value(name) for name in expected]
 
 
+@pytest.mark.slow
 def test_p4_lead_is_proposed_only_when_every_slot_before_it_is_applied_and_batches_follow() -> None:
     for window, found, steps in product((1, 2, 3), (0, 1, 3), product((0, 1, 2), repeat=4)):
         with pytest.MonkeyPatch.context() as patch:
@@ -182,6 +183,7 @@ def test_p1_slots_that_are_applied_before_their_turn_are_not_proposed_again() ->
 # --- window and batches ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("window", [1, 2, 3])
 def test_p10_no_more_slots_are_in_flight_than_the_window_allows(monkeypatch: pytest.MonkeyPatch, window: int) -> None:
     monkeypatch.setattr(limits, "WINDOW_SLOTS", window)
@@ -459,6 +461,7 @@ def test_a_leader_grants_no_pre_vote_and_refuses_heartbeats_of_a_former_leader()
 GAPS = (0, 1, STALL, STALL + 1, 5_000)
 
 
+@pytest.mark.slow
 def test_p4_timestamps_exclude_stalls_and_never_run_ahead_of_the_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ELECTION_TIMEOUT_MIN_MS", 10**9)  # no peer responds here
     for gaps in product(GAPS, repeat=4):

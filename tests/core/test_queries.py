@@ -149,6 +149,7 @@ def test_a_listing_examines_a_bounded_number_of_records_per_page_and_terminates(
         assert len(pages) == 3, "two of five per page"
 
 
+@pytest.mark.slow
 def test_deleted_records_are_not_listed_and_leave_nothing_behind() -> None:  # P10
     service = Service()
     held = service.acquire(Resource(()))

@@ -88,6 +88,7 @@ def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "QUERY_WAIT_MS_MAX", 10**6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", SLICED, ids=lambda operation: type(operation).__name__)
 def test_slicing_does_not_change_the_result(operation: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     queries = Service().state.queries

@@ -210,6 +210,7 @@ def flood(seed: int) -> None:
     assert new > 0
 
 
+@pytest.mark.slow
 def test_a_client_is_held_to_its_rate_and_does_not_affect_others() -> None:  # P10
     for seed in range(30):
         flood(seed)

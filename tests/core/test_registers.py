@@ -100,6 +100,7 @@ def test_a_register_stays_until_it_is_erased() -> None:  # P10
     assert len(service.state.registers.table) == 0
 
 
+@pytest.mark.slow
 def test_versions_are_never_reused_so_a_late_write_cannot_damage_a_later_register() -> None:  # P10
     """A version read before the register was erased and written again must not match the new register."""
     service = Service()

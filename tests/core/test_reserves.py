@@ -17,6 +17,7 @@ from lessor.core.wire.results import HELD, SessionOpened
 
 from ..support.leases import check_consistent
 from ..support.marks import mark, once, permit
+from ..support.tiers import mostly_slow
 from .support.quotas import Marked, claim, exceeded_quota
 
 COUNT, BYTES = 50, 20_000
@@ -59,12 +60,14 @@ class Limited(Marked):
         raise AssertionError(f"nothing limits a {use}")
 
 
-@pytest.mark.parametrize("use", USES)
+@pytest.mark.slow
+@pytest.mark.parametrize("use", mostly_slow(USES))
 @pytest.mark.parametrize("limit", COUNT_LIMITS + BYTE_LIMITS)
 def test_each_use_alone_stops_where_it_did_without_reserves(limit, use, monkeypatch):
     assert Limited(limit, monkeypatch).fill(use) == Limited(limit, monkeypatch, versions.MARKS).fill(use) >= COUNT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", COUNT_LIMITS)
 @pytest.mark.parametrize(
     "admitted",
@@ -105,6 +108,7 @@ def test_the_reserve_of_the_claims_of_a_cluster_is_only_for_waiting_permits(monk
     assert service.fill("lock") == 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["permit", "waiting permit"])
 @pytest.mark.parametrize("limit", BYTE_LIMITS)
 def test_the_reserves_of_a_size(limit, first, monkeypatch):
@@ -136,6 +140,7 @@ def test_there_is_no_reserve_until_every_node_knows_it(limit, monkeypatch):
     assert service.fill("once") <= (limit in BYTE_LIMITS)  # a refusal is a smaller response than a permit
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [versions.MARKS, versions.LATEST])
 @pytest.mark.parametrize("limit", [*COUNT_LIMITS, "marks", *BYTE_LIMITS])
 def test_a_refusal_names_what_fills_the_space_and_the_command_that_frees_it(limit, version, monkeypatch):

@@ -96,6 +96,7 @@ def test_many_waiters_end_over_several_entries(monkeypatch: pytest.MonkeyPatch, 
     assert (service.state.held, service.state.waiting) == (survivors, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", mostly_slow(range(20)))
 def test_no_claim_is_granted_without_its_right(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:  # P1
     """Rights come and go in the middle of sweeps, and a node that restarts before each entry must agree."""

@@ -230,6 +230,7 @@ def test_a_key_does_not_learn_the_fill_level_of_a_hidden_semaphore() -> None:
     assert (blocker.reason, blocker.units, blocker.limit) == ("held", 0, 0)
 
 
+@pytest.mark.slow
 def test_every_waiter_in_random_histories_is_blocked_by_a_holder_or_a_lock_delay() -> None:
     explained = 0
     for seed in range(8):

@@ -315,6 +315,7 @@ def test_a_leader_change_iterates_the_sessions_once_for_any_number_of_namespaces
     assert ends_ms == [1000 + 1000 * (number + 1) for number in range(namespaces)], "each has its own grace"
 
 
+@pytest.mark.slow
 def test_the_largest_keepalive_fits_in_a_batch() -> None:  # P10
     state = StateMachine()
     leases = StateDriver(state)

@@ -102,6 +102,7 @@ def test_a_write_that_refers_to_a_lease_acts_for_its_holder() -> None:  # P3
     assert on_leases - exempt == for_holders == {c.RenewMany, *get_args(c.HolderOperation)}
 
 
+@pytest.mark.slow
 @EACH_VERSION
 def test_the_gateway_admits_only_what_that_version_can_decode(version: int) -> None:  # P1
     admitted = set()
@@ -115,6 +116,7 @@ def test_the_gateway_admits_only_what_that_version_can_decode(version: int) -> N
     assert admitted == {kind for kind, traits in TRAITS.items() if traits.since <= version} - {c.KeepAlive}
 
 
+@pytest.mark.slow
 @EACH_VERSION
 def test_a_downgrade_removes_exactly_what_that_version_cannot_decode(version: int) -> None:
     for operation in variants():

@@ -65,6 +65,7 @@ def test_the_recorded_logs_reach_the_budget_of_an_entry(version: int, monkeypatc
     assert RECORDER["replay"](entries)[1] != snapshot
 
 
+@pytest.mark.slow
 def test_a_follower_applies_the_recorded_logs_without_any_tunable_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """This also covers calls into the modules that `tests/lint/replicated.py` exempts."""
     for name in [name for name in vars(limits) if name.isupper() and not hasattr(replicated_limits, name)]:

@@ -22,6 +22,7 @@ from lessor.core.wire.validation import check_operation
 
 from ..support.leases import StateDriver, check_consistent
 from ..support.marks import mark, once, permit
+from ..support.tiers import mostly_slow
 from .support.quotas import Marked, exceeded_quota
 
 GRACE_MS, HOUR_MS = 500, 3_600_000
@@ -166,7 +167,7 @@ def test_a_waiter_cannot_return_into_a_deadlock(service):
 
 
 @each_wait
-@pytest.mark.parametrize("count", [50, 600])
+@pytest.mark.parametrize("count", mostly_slow([50, 600]))
 def test_any_number_of_waiters_is_passed_over_in_one_entry(service, monkeypatch, wait, count):  # P1, P7, P10
     monkeypatch.setattr(limits, "ENTRY_WORK_MAX", 3)
     gone, held = service.session(), service.run(wait)
@@ -242,6 +243,7 @@ def test_a_change_to_a_parent_does_not_visit_the_queues_of_absent_waiters(servic
     assert service.token(live)
 
 
+@pytest.mark.slow
 def test_passing_over_waiters_of_a_parent_searches_its_subtree_only_a_few_times(service):  # P10
     gone = service.session()
     for name in GPUS:
@@ -375,6 +377,7 @@ def count_calls(function):
     return calls["call"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("burst", ["other readers leave", "last readers leave", "waiters leave", "parents leave"])
 def test_a_batch_searches_a_large_pool_only_a_few_times(service, burst):  # P10
     readers = [service.run(lock(name, READ)) for name in GPUS]

@@ -101,6 +101,7 @@ def test_compose_starts_one_node_on_each_host(monkeypatch: pytest.MonkeyPatch) -
         assert f"{name}={value}" in (ROOT / "Dockerfile").read_text()
 
 
+@pytest.mark.slow
 def test_the_nodes_on_one_machine_wait_for_init(monkeypatch: pytest.MonkeyPatch) -> None:
     services = yaml.safe_load((ROOT / "compose.yaml").read_text().replace("${LESSOR_MORE_MEMBERS:-}", ""))["services"]
     init = services["init"]
@@ -134,6 +135,7 @@ def test_a_cluster_from_before_the_secret_still_starts_with_these_files() -> Non
     assert secret["valueFrom"]["secretKeyRef"]["optional"]
 
 
+@pytest.mark.slow
 def test_a_node_refuses_the_placeholder_for_the_secret(tmp_path: Path) -> None:
     (placeholder,) = re.findall(r"^LESSOR_SECRET=(.+)", (DEPLOY / "compose/example.env").read_text(), re.MULTILINE)
     command = [sys.executable, "-m", "lessor", "serve", "--data", tmp_path, "--port", str(free_port())]
@@ -149,6 +151,7 @@ def test_every_secure_container_requires_the_secret() -> None:
     assert all(service["environment"]["LESSOR_SECRET"].startswith("${LESSOR_SECRET:?") for service in secure.values())
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not (shutil.which("make") and shutil.which("openssl")), reason="make or openssl is not installed")
 def test_make_up_generates_its_secret_once(tmp_path: Path) -> None:
     compose = tmp_path / "compose"  # records the secret with which the containers are started

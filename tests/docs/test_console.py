@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from ..support.project import ROOT
+from ..support.tiers import mostly_slow
 from . import scenes
 from .manual import Example, examples
 from .terminal import Terminal, is_as_shown, is_in_log
@@ -63,9 +64,6 @@ IN_CONTAINER = re.compile(r"^(docker exec lessor|docker compose exec -T lessor|k
 SET_UP = ("export LESSOR_", "docker compose up")
 """The scenes stand in for these commands. tests/deploy/ runs them as they are."""
 
-SLOW = re.compile(r"lessor (serve|init|watch|hold|keys|local|member|doctor|status)\b|--timeout|--unblock")
-"""The commands that need further processes or several nodes."""
-
 
 def find_scene(block: Example) -> Scene | None:
     return next((scene for snippet, scene in SCENES.items() if snippet in block.text), None)
@@ -93,11 +91,10 @@ def distinct_sessions() -> Iterator[object]:
         if scene := find_scene(block):
             sessions[scene, steps] = f"{block.page}:{block.line}"
     for (scene, steps), name in sessions.items():
-        is_slow = any(SLOW.search(command) for command, _ in steps)
-        yield pytest.param(scene, steps, id=name, marks=[pytest.mark.slow] if is_slow else [])
+        yield pytest.param(scene, steps, id=name)
 
 
-@pytest.mark.parametrize(("scene", "steps"), list(distinct_sessions()))
+@pytest.mark.parametrize(("scene", "steps"), mostly_slow(distinct_sessions(), keep=2))
 def test_the_commands_print_what_the_manual_shows(
     scene: Scene, steps: tuple[tuple[str, str], ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -78,6 +78,7 @@ def test_outage_examples_fail_skip_and_carry_on(names: dict[str, Any]) -> None:
         manual.run([fail], names, "")
 
 
+@pytest.mark.slow
 def test_sqlite_example_records_the_token(names: dict[str, Any]) -> None:
     run_page_of(example('sqlite3.connect("app.sqlite3")'), names)
     with closing(sqlite3.connect("app.sqlite3")) as connection:
@@ -87,6 +88,7 @@ def test_sqlite_example_records_the_token(names: dict[str, Any]) -> None:
         ]
 
 
+@pytest.mark.slow
 def test_file_example_records_the_token(names: dict[str, Any]) -> None:
     run_page_of(example('FileGuard("report.csv")'), names)
     assert Path("report.csv").read_bytes() == b"day,total\n2024-05-17,42\n"
@@ -103,6 +105,7 @@ def test_http_example_requires_a_token_for_writes(names: dict[str, Any]) -> None
     assert statuses == ["200", "428"]
 
 
+@pytest.mark.slow
 def test_gate_example_works_with_the_first_token_of_a_cluster(names: dict[str, Any]) -> None:
     block = example("gate.admit(", "lease.token + 1")
     names["lease"] = names["client"].acquire("nightly-report")

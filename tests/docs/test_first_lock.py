@@ -23,7 +23,10 @@ def test_the_first_example_of_the_readme_needs_no_server():
 
 @pytest.mark.parametrize(
     "block",
-    [pytest.param(block, id=block.page, marks=AS_SHIPPED if block.page == "README.md" else ()) for block in LOCAL],
+    [
+        pytest.param(block, id=block.page, marks=AS_SHIPPED if block.page == "README.md" else pytest.mark.slow)
+        for block in LOCAL
+    ],
 )
 def test_the_example_runs_as_pasted(block, tmp_path):
     assert '"local:locks"' in block.text, "the test stops only the node of this directory"

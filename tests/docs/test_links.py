@@ -42,6 +42,7 @@ def test_named_files_exist(page: str) -> None:
     assert [name for name in FILE.findall(PAGES[page].text) if not list(ROOT.glob(name))] == []
 
 
+@pytest.mark.slow
 def test_pages_and_headings_cited_in_the_sources_exist() -> None:
     citations = [
         (name_of(path), *citation)

@@ -128,6 +128,7 @@ def guard(db: Database, client: lessor.Client) -> SqlGuard:
 # --- leases that have ended, or never existed ------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["expired", "released", "broken"])
 def test_a_former_holder_cannot_write_even_without_a_successor(
     db: Database, guard: SqlGuard, client: lessor.Client, end: str
@@ -198,6 +199,7 @@ def test_a_lease_that_does_not_cover_the_name_exclusively_is_rejected(
     assert (db.log(), db.fences()) == ([], {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["job", "default/job", "other/job", ("job",)])
 def test_a_lease_in_another_namespace_is_rejected(db: Database, guard: SqlGuard, service: Embedded, name: Any) -> None:
     with lessor.connect(service.endpoints, "other") as other, pytest.raises(TokenNotHeld, match="namespace 'other'"):
@@ -260,6 +262,7 @@ def test_the_fence_row_is_locked_during_each_confirmation(db: Database, client: 
     assert locked == [True] * 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("confirms", [False, True])
 @pytest.mark.parametrize(
     ("db", "mode"),
@@ -325,6 +328,7 @@ def test_a_successor_cannot_use_a_snapshot_from_before_that_commit(
 # --- failures --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_unreachable_service_rolls_back_and_unlocks_the_row(db: Database, node: Embedded) -> None:
     with lessor.connect(node.endpoints) as holder:
         token = holder.acquire("job", ttl=600, detached=True, auto_renew=False).token

@@ -219,6 +219,7 @@ def test_many_threads_end_with_the_highest_token(path: Path, rng: random.Random)
 FORKED = read_program(__file__, "fork.py")
 
 
+@pytest.mark.slow
 def test_forked_children_keep_no_lock_and_write_nothing(tmp_path: Path) -> None:
     path = tmp_path / "report.csv"
     result = subprocess.run(
@@ -246,6 +247,7 @@ assert child and os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 3
 """
 
 
+@pytest.mark.slow
 def test_a_forked_child_cannot_finish_a_write_of_its_parent(tmp_path: Path) -> None:
     path = tmp_path / "report.csv"
     result = subprocess.run(

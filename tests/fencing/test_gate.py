@@ -75,6 +75,7 @@ def test_different_names_have_different_resources() -> None:
     assert len(names) == len(leases)
 
 
+@pytest.mark.slow
 def test_check_and_store_are_one_step() -> None:
     """While an older token is between its check and its entry, a newer one must wait."""
     gate = TokenGate()

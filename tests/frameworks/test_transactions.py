@@ -50,6 +50,7 @@ def django_site(recipe):
     return site
 
 
+@pytest.mark.slow
 def test_the_django_examples_lose_no_deposit_and_repeat_no_payment(django_site):
     site = django_site
     site.write("shop/payments.py", "def charge(account_id, amount, *, idempotency_key): ...")

@@ -54,6 +54,7 @@ def test_core_uses_no_clock_file_or_terminal() -> None:
     enforce(purity_problems, python_files("core"))
 
 
+@pytest.mark.slow
 def test_core_does_not_depend_on_the_order_of_sets() -> None:
     paths = python_files("core")
     fields = find_set_fields(path.read_text(encoding="utf-8") for path in paths)

@@ -92,6 +92,7 @@ def test_a_death_is_a_loss_and_the_lock_delay_applies(spawn, client, endpoint):
         assert slow.about("job").lapse.closed_for > 0
 
 
+@pytest.mark.slow
 def test_a_death_without_a_node_counts_before_the_next_one_serves(spawn, client, directory):
     holder = spawn()
     holder.send_signal(signal.SIGSTOP)  # so that it starts no node
@@ -121,6 +122,7 @@ asyncio.run(main())"""
     assert [claim.token for claim in client.describe("other")] == [mine.token]
 
 
+@pytest.mark.slow
 def test_a_child_that_outlives_its_parent_does_not_keep_the_lock(spawn, client):
     kill(spawn("lease = hold()\nif not os.fork(): sys.stdin.read(); os._exit(0)\nsubprocess.Popen(['cat'])"))
     assert client.acquire("job", timeout=60)
@@ -147,6 +149,7 @@ def test_a_living_holder_keeps_its_lock(spawn, survives, action):
     assert survives()
 
 
+@pytest.mark.slow
 def test_a_paused_holder_keeps_its_lock(spawn, survives):
     spawn().send_signal(signal.SIGSTOP)
     assert survives()
@@ -214,6 +217,7 @@ def test_lessor_lock_leaves_the_queue_if_it_is_killed_while_waiting(client, endp
     assert "died" in event.why
 
 
+@pytest.mark.slow
 def test_a_client_warns_if_its_death_cannot_be_proven(client, caplog, monkeypatch):
     def refuse(*_):
         raise OSError(errno.EROFS, "Read-only file system")
@@ -223,6 +227,7 @@ def test_a_client_warns_if_its_death_cannot_be_proven(client, caplog, monkeypatc
     until(lambda: "its locks last until they expire" in caplog.text, "the warning")
 
 
+@pytest.mark.slow
 def test_a_closed_client_leaves_no_file(directory, endpoint):
     with lessor.connect(endpoint) as client:
         client.acquire("job")

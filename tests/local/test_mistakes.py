@@ -88,6 +88,7 @@ def test_a_paused_node_is_named(directory, endpoint):
         os.kill(pid, signal.SIGCONT)
 
 
+@pytest.mark.slow
 @pytest.mark.progress_messages
 def test_a_slow_start_is_logged_and_a_failed_one_is_no_matter_of_keys(endpoint, monkeypatch, caplog):
     def start(*_):

@@ -115,6 +115,7 @@ def test_a_directory_that_is_deleted_without_leases_can_be_used_again(directory,
     assert until(attempt, "the old node has exited") == 1
 
 
+@pytest.mark.slow
 def test_unusable_directories_are_refused(directory, endpoint):
     def check(message):
         with pytest.raises(lessor.Unavailable, match=message):
@@ -249,6 +250,7 @@ def test_macos_reaches_a_long_path_through_a_link_that_it_removes(tmp_path, monk
     until(lambda: not Path(link).is_symlink(), "the link is gone")
 
 
+@pytest.mark.slow
 def test_git_ignores_the_directory_but_not_a_users_files_in_it(directory, endpoint, tmp_path):
     if not shutil.which("git"):
         pytest.skip("needs git")

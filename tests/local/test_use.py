@@ -69,6 +69,7 @@ for _ in range(20):
     assert directory.log_file.read_text().count("listens at") == 1
 
 
+@pytest.mark.slow
 def test_leases_keepers_and_watches_survive_a_kill(directory, endpoint):
     with lessor.connect(endpoint) as client, client.watch("other") as watch:
         lease = client.acquire("job", ttl=60, keeper="process", on_lost=lambda _: None)
@@ -81,6 +82,7 @@ def test_leases_keepers_and_watches_survive_a_kill(directory, endpoint):
         assert client._connection.protocol.endpoints == [endpoint]
 
 
+@pytest.mark.slow
 def test_the_event_loop_runs_while_the_node_starts(endpoint, monkeypatch):
     entered, resumed, start = threading.Event(), threading.Event(), local_node._start
 
@@ -120,6 +122,7 @@ def test_the_start_of_the_node_does_not_use_up_a_timeout(directory, endpoint, mo
     assert time.monotonic() - started_at[0] > 0.9
 
 
+@pytest.mark.slow
 def test_a_node_that_never_starts_delays_a_timeout_by_the_request_timeout_at_most(endpoint, monkeypatch):
     resumed = threading.Event()
 
@@ -209,6 +212,7 @@ def test_commands(directory, endpoint, tmp_path, monkeypatch, capsys):
     assert not directory.is_running()
 
 
+@pytest.mark.slow
 def test_a_waiter_learns_that_the_directory_was_retired(directory, endpoint):
     with lessor.connect(endpoint) as client, ThreadPoolExecutor(1) as pool:
         client.acquire("job", ttl=300, detached=True)
@@ -241,6 +245,7 @@ def test_a_waiter_keeps_its_place_while_the_node_cannot_be_started(directory, en
         assert waiter.result().held
 
 
+@pytest.mark.slow
 def test_a_failed_start_names_its_cause(directory, endpoint, monkeypatch):
     directory.path.touch()
     with lessor.connect(endpoint) as client, pytest.raises(lessor.KeyRefused, match="not a dir"):
@@ -257,6 +262,7 @@ def test_a_missing_extra_is_named(endpoint, monkeypatch):
         client.acquire("job")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads the node's environment from /proc")
 def test_the_node_keeps_none_of_the_applications_secrets(directory, endpoint, monkeypatch):
     for name in ("DATABASE_URL", "LESSOR_ACCESS_TOKEN", "TEMPORAL_API_KEY", "TMPDIR_TOKEN"):

@@ -22,6 +22,7 @@ def overtake(make: Make) -> tuple[lessor.Lease, lessor.Lease]:
     return first, other.acquire("job", timeout=60)
 
 
+@pytest.mark.slow
 def test_dynamodb_record_version_cannot_be_a_fencing_token(make: Make) -> None:
     """amazon-dynamodb-lock-client uses a random UUID for each version. Here tokens always increase."""
     one, other = make(), make()

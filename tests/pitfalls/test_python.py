@@ -94,6 +94,7 @@ def test_python_etcd3_breaks_with_newer_dependencies() -> None:
 # --- faults ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_python_etcd3_runs_the_body_without_the_lock(make: Make) -> None:
     """Its `__enter__` ignores that `acquire()` returned False."""
     one, other = make(), make()

@@ -10,6 +10,7 @@ from ..cli.test_docs import parse_command_line
 from ..docs import manual
 from ..docs.output import matches
 from ..docs.running import provide_names, wait_for_releases
+from ..support.tiers import mostly_slow
 from .examples import read_records
 
 RECORDS = read_records()
@@ -29,7 +30,7 @@ def test_the_latest_release_is_recorded():
     assert __version__ in RECORDS, 'run `python -m tests.released`; see "Releasing" in CONTRIBUTING.md'
 
 
-@pytest.mark.parametrize("blocks", list_pages())
+@pytest.mark.parametrize("blocks", mostly_slow(list_pages()))
 def test_the_python_examples_run_and_release_their_locks(blocks, tmp_path, monkeypatch):
     with provide_names(tmp_path, monkeypatch) as names:
         printed = manual.run([block for block in blocks if block.language == "python"], names, names["endpoints"])

@@ -8,6 +8,7 @@ from .mutants.transfer import QUIET
 from .swarm import run_seed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", mostly_slow(KINDS))
 def test_a_node_catches_up_under_steady_traffic(kind: int) -> None:
     verdict = run_seed(kind, changes=QUIET | {"admission": kind, "snapshot_every": 32})

@@ -35,6 +35,7 @@ class ClosingWithoutLeader(World):
         super()._heal()
 
 
+@pytest.mark.slow
 def test_a_long_session_whose_close_failed_may_time_out() -> None:
     world = ClosingWithoutLeader()
     verdict = run_world(world)

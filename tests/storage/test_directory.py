@@ -103,6 +103,7 @@ def test_a_first_opening_killed_at_any_line_can_be_repeated(tmp_path: Path, seed
     assert 10 < reinitialized < len(outcomes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("backend", ["sqlite", "memory", pytest.param("postgresql", marks=pytest.mark.deep)])
 @pytest.mark.parametrize("step", ["lease_tables.LeaseTables.replace", "directory.DataDirectory._write_roster"])
 def test_an_interrupted_first_opening_does_not_lose_the_first_token(
@@ -120,6 +121,7 @@ def test_an_interrupted_first_opening_does_not_lose_the_first_token(
             assert tables.load().header.last_token == 500
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("joins", [False, True])
 def test_only_the_new_directory_of_a_founder_gets_a_first_token(tmp_path: Path, *, joins: bool) -> None:  # P1
     """An existing one may have a journal that it has not applied yet, and would derive other tokens from it."""
@@ -151,6 +153,7 @@ def test_missing_permissions_need_an_operator_but_a_full_disk_does_not(tmp_path:
 # --- one process -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_error_for_a_second_process_names_the_one_that_uses_the_directory(tmp_path: Path) -> None:
     process = run(HOLD, tmp_path / "data")
     assert process.stdout is not None
@@ -169,6 +172,7 @@ def test_a_second_open_in_the_same_process_is_refused(directory: DataDirectory) 
             DataDirectory(directory.path, ALICE)
 
 
+@pytest.mark.slow
 def test_a_killed_process_leaves_no_lock_behind(tmp_path: Path) -> None:
     process = run(HOLD, tmp_path / "data")
     assert process.stdout is not None
@@ -190,6 +194,7 @@ def test_close_is_idempotent(tmp_path: Path) -> None:
 # --- one node, one cluster -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("identity", "message"),
     [
@@ -221,6 +226,7 @@ def test_the_order_of_the_members_does_not_matter(tmp_path: Path) -> None:
     create_directory(path, Identity("lessor", 1, (3, 1, 2)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DATABASES)
 def test_a_file_of_another_node_in_this_directory_is_refused(tmp_path: Path, name: str) -> None:
     mine, other = create_directory(tmp_path / "1"), create_directory(tmp_path / "2", Identity("lessor", 2, (1, 2, 3)))
@@ -245,6 +251,7 @@ def test_a_node_that_lost_a_file_does_not_start(tmp_path: Path, name: str) -> No
             DataDirectory(path, ALICE)
 
 
+@pytest.mark.slow
 def test_a_node_that_lost_all_but_one_file_does_not_start(tmp_path: Path) -> None:
     for survivor in DATABASES:
         path = create_directory(tmp_path / survivor)
@@ -255,6 +262,7 @@ def test_a_node_that_lost_all_but_one_file_does_not_start(tmp_path: Path) -> Non
             DataDirectory(path, ALICE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DATABASES)
 def test_a_file_from_another_directory_of_the_same_node_is_refused(tmp_path: Path, name: str) -> None:
     """This happens when a journal was recreated, or restored from an older copy of the directory."""
@@ -264,6 +272,7 @@ def test_a_file_from_another_directory_of_the_same_node_is_refused(tmp_path: Pat
         DataDirectory(path, ALICE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DATABASES)
 def test_an_emptied_file_stops_the_node(tmp_path: Path, name: str) -> None:
     path = create_directory(tmp_path / "data")
@@ -272,6 +281,7 @@ def test_an_emptied_file_stops_the_node(tmp_path: Path, name: str) -> None:
         DataDirectory(path, ALICE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DATABASES)
 def test_files_that_are_not_lessor_databases_stop_the_node(tmp_path: Path, name: str) -> None:
     for number, content in enumerate((b"hello", b"hello" * 1_000, bytes(8_192))):
@@ -296,6 +306,7 @@ ADD_MIGRATION = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("schema", SCHEMAS.values(), ids=SCHEMAS)
 def test_a_file_of_a_newer_version_is_refused_and_stays_unchanged(tmp_path: Path, schema: Schema) -> None:
     path = create_directory(tmp_path / "data")
@@ -322,6 +333,7 @@ def test_a_damaged_migration_name_is_not_mistaken_for_a_newer_version(
         DataDirectory(path, ALICE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DATABASES)
 def test_unknown_tables_are_refused(tmp_path: Path, name: str) -> None:
     """A trigger could change data without the node's knowledge."""
@@ -466,6 +478,7 @@ def test_a_directory_with_node_files_in_a_subdirectory_is_refused(
     assert sorted(tmp_path.iterdir()) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", mostly_slow(DATABASES))
 def test_restored_files_next_to_a_stale_log_are_refused(tmp_path: Path, name: str) -> None:
     """As after copying them over the directory of a killed node. SQLite would apply its log to the restored file."""

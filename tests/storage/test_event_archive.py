@@ -178,6 +178,7 @@ def record_queries(node, monkeypatch):
     return counts
 
 
+@pytest.mark.slow
 def test_a_read_that_starts_among_renewals_loads_few_of_the_rows_after_them(node, monkeypatch):
     """P10."""
     node.emit(100, renewals=1)
@@ -191,6 +192,7 @@ def test_a_read_that_starts_among_renewals_loads_few_of_the_rows_after_them(node
     assert not node.follow(0)
 
 
+@pytest.mark.slow
 def test_a_read_of_scattered_events_makes_few_queries(node, monkeypatch):
     """P10."""
     monkeypatch.setattr(event_archive, "READ_BYTES", 100_000)
@@ -204,6 +206,7 @@ def test_a_read_of_scattered_events_makes_few_queries(node, monkeypatch):
     assert not node.follow(0)
 
 
+@pytest.mark.slow
 @on_each_store
 def test_the_oldest_events_are_deleted_and_reported_as_missed(node, monkeypatch):
     """P10."""
@@ -244,6 +247,7 @@ def test_a_damaged_row_is_reported_as_missed(node, damage, index):
         assert max(missed) == last
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_stale", [False, True])
 def test_a_damaged_head_restarts_the_archive(node, is_stale):
     """A head from an earlier save would pass off all later events as renewals."""
@@ -285,6 +289,7 @@ def test_a_snapshot_with_few_events_leaves_the_recent_renewals_in_memory(node):
     assert not node.follow(0)
 
 
+@pytest.mark.slow
 @on_each_store
 @pytest.mark.parametrize("sent", mostly_slow([0, 1, RETAINED]))
 def test_only_the_events_between_the_archive_and_a_snapshot_are_missed(node, sent):
@@ -317,6 +322,7 @@ def test_a_read_that_starts_in_a_gap_loads_few_of_the_rows_after_it(node, monkey
     assert max(counts) <= 10  # of the 100 that follow
 
 
+@pytest.mark.slow
 def test_events_before_a_gap_are_deleted_first(node, monkeypatch):
     """P10."""
     monkeypatch.setattr(limits, "EVENT_ARCHIVE_BYTES_MAX", 4_000)

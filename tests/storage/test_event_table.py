@@ -103,6 +103,7 @@ def test_tables_without_events_can_be_opened_and_missing_events_are_reported(dir
     assert [event.revision for event in all_events(again)] == list(range(state.revision + 1, again.revision + 1))
 
 
+@pytest.mark.slow
 @on_each_store
 def test_a_snapshot_of_another_cluster_replaces_all_earlier_events(directory: DataDirectory) -> None:
     with directory.open_lease_tables() as tables:
@@ -118,6 +119,7 @@ def test_a_snapshot_of_another_cluster_replaces_all_earlier_events(directory: Da
             assert read_events(load(directory), 0).missed_upto == other.revision - len(known)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "damage",
     [
@@ -148,6 +150,7 @@ def test_damaged_events_are_reported_as_missing_and_the_state_is_unaffected(
         assert read_events(loaded, 0).missed_upto == row
 
 
+@pytest.mark.slow
 @on_each_store
 def test_the_event_table_is_limited_to_the_retained_events(
     directory: DataDirectory, monkeypatch: pytest.MonkeyPatch

@@ -53,6 +53,7 @@ def install(tables: LeaseTables, new: StateMachine) -> Iterator[None]:
     tables.replace(state)
 
 
+@pytest.mark.slow
 @on_each_store
 def test_a_stop_after_any_slice_leaves_the_old_state(directory: DataDirectory) -> None:
     old = marked(range(1, 20))
@@ -92,6 +93,7 @@ class RecordingStore(MemoryStore):
         self.versions.append(dict(self.data))
 
 
+@pytest.mark.slow
 def test_every_commit_to_a_key_value_store_is_small_and_leaves_a_whole_state(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -33,6 +33,7 @@ def fill(directory: DataDirectory, version: int = versions.LATEST) -> StateMachi
     return state
 
 
+@pytest.mark.slow
 @on_each_store
 def test_the_retained_intervals_survive_a_restart(directory: DataDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "INTERVALS_RETAINED", 10)

@@ -74,6 +74,7 @@ def test_a_new_journal_has_promised_nothing(directory: DataDirectory) -> None:
     assert load(directory) == JournalContents(NO_BALLOT, [], 0, (NO_BALLOT, 0))
 
 
+@pytest.mark.slow
 @on_each_store
 def test_committed_writes_survive_reopening(directory: DataDirectory, rng: random.Random) -> None:
     """P2: compared with a simple model, with reopenings in between."""

@@ -70,6 +70,7 @@ def test_a_snapshot_of_a_newer_state_version_upgrades_the_tables(directory: Data
     assert load(directory).snapshot() == state.snapshot()
 
 
+@pytest.mark.slow
 @on_each_store
 def test_each_migration_waits_for_its_state_version(directory: DataDirectory) -> None:
     with directory.open_lease_tables() as tables:
@@ -216,6 +217,7 @@ def test_a_result_survives_a_restart_beside_a_mark_from_before_the_migration(dir
     assert stored == [(b"", b""), (bytes(32), b"b\xff")]
 
 
+@pytest.mark.slow
 @on_each_store
 def test_an_absent_waiter_and_its_pool_survive_a_restart(directory: DataDirectory) -> None:  # P7
     with directory.open_lease_tables() as tables:
@@ -236,6 +238,7 @@ def test_an_absent_waiter_and_its_pool_survive_a_restart(directory: DataDirector
     assert (3 in state.claims.passed_over.claims, state.snapshot()) == (True, leases.state.snapshot())
 
 
+@pytest.mark.slow
 def test_many_marks_load_whole_and_a_corrupt_one_is_named(directory: DataDirectory) -> None:
     with directory.open_lease_tables() as tables:
         leases = StateDriver(tables.load())
@@ -328,6 +331,7 @@ def test_uncommitted_slices_are_rolled_back_when_the_tables_are_upgraded_replace
         assert load(directory).snapshot() == state.snapshot()
 
 
+@pytest.mark.slow
 @on_each_store
 def test_a_restart_replays_the_entries_after_the_last_save(directory: DataDirectory, rng: random.Random) -> None:
     with directory.open_lease_tables() as tables:

@@ -129,6 +129,7 @@ def test_p2_a_lost_page_write_in_the_journal_stops_the_node(tmp_path: Path, writ
     assert read_journal(path, owner) == expected
 
 
+@pytest.mark.slow
 def test_p2_an_old_version_of_another_page_in_the_journal_stops_the_node(tmp_path: Path) -> None:
     """Free pages still contain truncated votes with correct checksums. Any of them may appear at any offset."""
     path = tmp_path / "data"
@@ -172,6 +173,7 @@ def replaced_state(history: LeaseHistory, tables: LeaseTables) -> None:
     tables.replace(history.state)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", mostly_slow([many_changes, one_renewed_session, replaced_state]))
 def test_p1_a_lost_page_write_in_the_lease_tables_stops_the_node(
     tmp_path: Path, rng: random.Random, change: Callable[[LeaseHistory, LeaseTables], None]

@@ -57,6 +57,7 @@ def test_a_refusal_that_cannot_be_saved_is_logged(caplog, tmp_path):
     assert "do not restart this node" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_backup_says_that_its_directory_was_not_synced(monkeypatch, capsys, tmp_path):
     with lessor.embedded() as node:
         node.wait_ready(60)

@@ -30,6 +30,7 @@ def client(request, node, tmp_path_factory):
         yield connected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("terms", [{"auto_renew": False}, {"max_hold": 0.2}, {"auto_renew": False, "detached": True}])
 def test_after_its_lease_has_expired(client, terms):
     with ThreadPoolExecutor() as pool:

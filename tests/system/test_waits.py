@@ -221,6 +221,7 @@ DISTURBANCES = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("disturbance", mostly_slow(DISTURBANCES))
 def test_every_kind_of_wait(disturbance):
     nodes, secure = 3 if disturbance is failover else 1, disturbance in (restricted_key, no_ttl)

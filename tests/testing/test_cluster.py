@@ -83,6 +83,7 @@ def test_nothing_is_granted_without_a_majority(three: Cluster) -> None:
     assert client.try_acquire("other") is not None
 
 
+@pytest.mark.slow
 def test_only_a_restart_in_order_lets_the_node_finish(alone: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     finished: list[LearnerShell] = []
     monkeypatch.setattr(LearnerShell, "finish", lambda shell: finished.append(shell))  # noqa: PLW0108 - to be bound
@@ -191,6 +192,7 @@ def test_a_leader_that_is_cut_off_in_one_direction_is_replaced(three: Cluster, *
     until(lambda: _takes_part(three, leader), "the old leader to follow, or to lead again")
 
 
+@pytest.mark.slow
 def test_partitions_from_peers_and_clients_add_up() -> None:
     with Cluster(2) as two:
 
@@ -471,6 +473,7 @@ def test_a_node_whose_port_was_taken_moves_to_another(monkeypatch: pytest.Monkey
             assert (ports, cluster.wait_for_leader()) == ([], 1)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("nothing_left")
 def test_a_cluster_that_cannot_start_leaves_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     start = ThreadNode.start

@@ -135,6 +135,7 @@ def test_a_blocked_direction_holds_messages_back_until_it_is_healed(two: Two, so
         assert read(far, 9) == b"held back"
 
 
+@pytest.mark.slow
 def test_a_connection_through_a_blocked_network_is_accepted_but_unresponsive(two: Two, source: int) -> None:
     two.network.block([(source, 2), (2, source)])
     near, far = two.call(source)
@@ -147,6 +148,7 @@ def test_a_connection_through_a_blocked_network_is_accepted_but_unresponsive(two
         assert read(far, 5) == read(near, 5) == b"hello"
 
 
+@pytest.mark.slow
 def test_a_paused_node_stays_unresponsive_when_the_network_heals(two: Two, source: int) -> None:
     near, far = two.call(source)
     with near, far:
@@ -172,6 +174,7 @@ def test_the_end_of_a_connection_arrives_after_a_block(two: Two, source: int) ->
         assert far.recv(1) == b""
 
 
+@pytest.mark.slow
 def test_a_slow_reader_slows_the_sender_and_misses_nothing(two: Two, source: int) -> None:
     near, far = two.call(source)
     piece = (

@@ -53,6 +53,7 @@ def port(context: Context, endpoint: str) -> Iterator[GuardedPort]:
     port.guard.close()
 
 
+@pytest.mark.slow
 def test_a_temporary_connection_is_served_and_closed_and_others_stay(port: GuardedPort, limits: list[int]) -> None:
     with port.peer() as early:
         limits.append(SHORT)
@@ -70,6 +71,7 @@ def test_a_temporary_connection_is_served_and_closed_and_others_stay(port: Guard
         assert until(port.turn, "the first peer's message", interval=0.002)[0][1:] == [b"still here"]
 
 
+@pytest.mark.slow
 def test_the_end_of_the_descriptor_shortage_is_logged(
     port: GuardedPort, limits: list[int], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -98,6 +100,7 @@ def can_connect(port: GuardedPort) -> bool:
     return True
 
 
+@pytest.mark.slow
 def test_without_free_descriptors_new_connections_are_dropped_until_some_are_free(
     port: GuardedPort, limits: list[int]
 ) -> None:
@@ -112,6 +115,7 @@ def test_without_free_descriptors_new_connections_are_dropped_until_some_are_fre
         assert until(port.turn, "the request", interval=0.002)[0][1:] == [b"at last"]
 
 
+@pytest.mark.slow
 def test_a_temporary_connection_is_closed_even_without_free_descriptors(port: GuardedPort, limits: list[int]) -> None:
     limits.append(SHORT)
     with port.peer() as late:
@@ -168,6 +172,7 @@ def test_the_descriptor_limit_is_raised_as_far_as_possible() -> None:
     )
 
 
+@pytest.mark.slow
 def test_zeromq_is_not_used_when_it_would_abort_the_process() -> None:
     """It aborts if its threads get no descriptors."""
     lines = """

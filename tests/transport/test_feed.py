@@ -71,6 +71,7 @@ def test_run_of_renewals_is_expanded_only_for_subscribers(
     assert receive_revisions(reader, 3) == [7, 9, 10]
 
 
+@pytest.mark.slow
 def test_events_arrive_in_order_without_gaps_in_their_revisions(
     context: Context, endpoint: str, publisher: FeedPublisher
 ) -> None:
@@ -145,6 +146,7 @@ EVENTS = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("namespace", "path", "revisions"),
     [
@@ -232,6 +234,7 @@ def test_a_reader_that_stops_reading_costs_limited_memory_and_does_not_block_oth
         assert memory_bytes() - before < 40_000_000, "a quarter of what was published"
 
 
+@pytest.mark.slow
 def test_unsubscribing_from_a_topic_never_subscribed_does_not_affect_others(
     context: Context, endpoint: str, publisher: FeedPublisher
 ) -> None:  # P11

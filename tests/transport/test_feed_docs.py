@@ -128,6 +128,7 @@ def test_the_subscriber_for_node_js_prints_events(service: Service, tmp_path: Pa
     check_live(service, tmp_path / "output", node_js, str(program), for_role(service.endpoint, Role.FEED), "shop")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
 def test_the_subscriber_for_node_js_can_serialize_a_64_bit_revision() -> None:
     """Its two packages are stubs, so that this runs without them."""

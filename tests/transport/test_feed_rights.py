@@ -101,6 +101,7 @@ def test_no_event_follows_the_loss_of_a_right(feed: Feed, remaining: tuple[Grant
     assert feed.counts["keys_removed"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["team", "root"])
 def test_no_event_follows_the_removal_of_a_key(feed: Feed, name: str) -> None:
     feed.allow("team", A)
@@ -127,6 +128,7 @@ def test_a_right_that_was_granted_after_connecting_can_be_lost_too(feed: Feed) -
     assert b"b\0secret\0" not in feed.receives(reader, "a", "last")
 
 
+@pytest.mark.slow
 def test_no_other_change_disconnects_a_subscriber(feed: Feed) -> None:
     feed.allow("team", A, B)
     feed.allow("other", A)

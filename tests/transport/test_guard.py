@@ -50,6 +50,7 @@ def send_in_background(peer: RawPeer, *messages: bytes) -> threading.Thread:
 # --- connections that are closed -------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", mostly_slow([0, 1, 300, 100_000]))
 def test_the_connection_of_an_endless_message_is_closed(port: GuardedPort, size: int) -> None:  # P10, P11
     part = zmtp_frame(bytes(size), more=True)
@@ -430,6 +431,7 @@ def test_unread_port_is_shut_when_its_backlog_exceeds_the_limit(
     other_port.guard.close()
 
 
+@pytest.mark.slow
 def test_a_port_is_shut_even_if_its_descriptors_cannot_be_listed(port, monkeypatch, tmp_path):  # P10
     monkeypatch.setattr("lessor.transport.descriptors.FD_DIRECTORIES", [tmp_path / "missing"])
     with port.peer() as peer:

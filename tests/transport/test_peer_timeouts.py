@@ -18,6 +18,7 @@ from .monitors import wait_for
 pytestmark = needs_linux("its TCP options")
 
 
+@pytest.mark.slow
 def test_peer_connections_have_their_own_connect_timeout(context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sockets, "CONNECT_TIMEOUT_MS", 600_000)
     with socketlib.create_server((HOST, 0), backlog=0) as server, ExitStack() as backlog:

@@ -140,6 +140,7 @@ def test_a_base_is_not_offered_if_its_previous_owner_binds_it_at_the_last_moment
     assert free_base_port() == base, "the rejected base must not stay reserved"
 
 
+@pytest.mark.slow
 @needs_linux("a proxy that keeps its ports without reservations")
 @pytest.mark.parametrize(
     ("start", "binder", "method"),

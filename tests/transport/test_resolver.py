@@ -73,6 +73,7 @@ def reach(context: Context, endpoint: str, bind_endpoint: str) -> None:
     assert until(lambda: receive(port), "what was sent")[0][-1] == b"hello"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bind_address", ["[::1]", "127.0.0.1", "127.0.0.2"])
 @needs_linux("loopback addresses other than 127.0.0.1")
 def test_a_node_is_reached_at_any_address_of_its_name(context: Context, hosts: Hosts, bind_address: str) -> None:
@@ -100,6 +101,7 @@ def test_a_name_without_a_local_address_cannot_be_bound(context: Context, hosts:
     assert refused.value.errno == zmq.EADDRNOTAVAIL
 
 
+@pytest.mark.slow
 @needs_linux("loopback addresses other than 127.0.0.1")
 def test_a_node_that_moves_to_another_address_is_found_there(context: Context, hosts: Hosts) -> None:
     port_number = free_port()
@@ -114,6 +116,7 @@ def test_a_node_that_moves_to_another_address_is_found_there(context: Context, h
     until(lambda: send(socket, [b"again"]) and receive(after), "the next address", interval=0.01)
 
 
+@pytest.mark.slow
 @needs_linux("loopback addresses other than 127.0.0.1")
 def test_dealer_leaves_an_address_reassigned_to_another_node(context: Context, hosts: Hosts) -> None:
     """ZeroMQ reconnects to it on its own. Docker and Kubernetes reuse container addresses."""
@@ -137,6 +140,7 @@ def test_dealer_leaves_an_address_reassigned_to_another_node(context: Context, h
     until(lambda: try_send() and receive(after), "the new address")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "connect", [connect_dealer, lambda *args: connect_monitored_dealer(*args)[0]], ids=["node", "client"]
 )
@@ -155,6 +159,7 @@ def test_name_is_reached_once_it_becomes_resolvable(
     until(lambda: send(socket, [b"hello"]) and receive(port), "the node", interval=0.01)
 
 
+@pytest.mark.slow
 def test_lost_dns_response_blocks_nothing(context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
     """A resolver takes about five seconds to time out on a lost response."""
     hosts["node1.invalid"] = ["127.0.0.1"]
@@ -203,6 +208,7 @@ def test_a_feed_is_found_at_any_address_of_its_name_and_after_it_moves(context: 
     reader.close()
 
 
+@pytest.mark.slow
 @needs_linux("loopback addresses other than 127.0.0.1")
 def test_a_waiting_reader_connects_to_the_feeds_of_all_names(context: Context, hosts: Hosts) -> None:
     port_number = free_port()
@@ -235,6 +241,7 @@ def test_idle_feed_stays_connected(context: Context, hosts: Hosts, monkeypatch: 
     reader.close()
 
 
+@pytest.mark.slow
 @needs_linux("loopback addresses other than 127.0.0.1")
 def test_feeds_that_swap_addresses_are_both_received(
     context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch
@@ -255,6 +262,7 @@ def test_feeds_that_swap_addresses_are_both_received(
     reader.close()
 
 
+@pytest.mark.slow
 @needs_linux("loopback addresses other than 127.0.0.1")
 def test_subscriber_leaves_an_address_reassigned_to_another_node(
     context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch

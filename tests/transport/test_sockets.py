@@ -99,6 +99,7 @@ def test_a_dealer_drops_packets_for_a_slow_peer_and_never_blocks(
     until(has_all, "all accepted messages", interval=0.001)
 
 
+@pytest.mark.slow
 def test_a_router_drops_packets_for_a_slow_client_and_serves_the_others(
     context: Context, endpoint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
@@ -233,6 +234,7 @@ def test_an_unread_monitor_does_not_block_connections(context: Context, endpoint
         RawPeer(int(endpoint.rpartition(":")[2])).handshake(b"DEALER").close()
 
 
+@pytest.mark.slow
 def test_a_connection_without_a_handshake_is_closed(
     context: Context, endpoint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
@@ -321,6 +323,7 @@ def test_a_subscriber_finds_a_publisher_that_starts_later_or_restarts(context: C
             assert wait_for_messages(feed) == [[b"topic", b"news"]]
 
 
+@pytest.mark.slow
 def test_client_reconnects_if_a_proxy_accepts_but_never_responds(
     context: Context, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -42,6 +42,7 @@ def test_clearing_an_idle_waker_neither_blocks_nor_fails(waker: Waker) -> None:
     assert not is_readable(waker)
 
 
+@pytest.mark.slow
 def test_many_rings_count_as_one_and_never_block(waker: Waker) -> None:  # P10: nothing grows with them
     for _ in range(100_000):
         waker.wake()

@@ -168,6 +168,7 @@ def test_a_stream_that_disconnects_before_its_first_event_misses_nothing(web: We
     assert (event["kind"], event["token"]) == ("granted", lease.token)
 
 
+@pytest.mark.slow
 def test_streams_are_limited_and_free_their_slots(serve: Any, service: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "WEB_STREAMS_MAX", 1)
     with serve(service) as web:
@@ -251,6 +252,7 @@ def test_an_oversized_body_is_rejected(web: WebClient) -> None:
     call_api(web, "POST", "/api/leases", b" " * (limits.WEB_MESSAGE_BYTES_MAX + 1), 413)
 
 
+@pytest.mark.slow
 def test_the_openapi_spec_covers_every_route_and_response_key(
     web: WebClient, service: str, client: lessor.Client
 ) -> None:

@@ -121,6 +121,7 @@ def test_the_logout_button_appears_only_with_authentication(protected: WebClient
         assert b"log out" not in web.request("GET", page)[2].lower()
 
 
+@pytest.mark.slow
 def test_failed_attempts_are_counted_and_warnings_are_rate_limited(
     service: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -184,6 +185,7 @@ def test_a_malformed_token_is_rejected_without_being_echoed(text: str) -> None:
     assert not text or text not in str(excinfo.value)
 
 
+@pytest.mark.slow
 def test_the_token_comes_from_a_private_file_or_the_environment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

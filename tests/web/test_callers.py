@@ -49,6 +49,7 @@ def test_a_retry_from_another_address_gets_the_same_lease(web: WebClient) -> Non
     assert (second["token"], second["holder"]) == (first["token"], "HTTP client 203.0.113.1")
 
 
+@pytest.mark.slow
 def test_a_blocker_is_on_the_callers_host(web: WebClient, service: str) -> None:
     acquire(web, "blocking", {"X-Forwarded-For": "203.0.113.7"})
     with ThreadPoolExecutor() as executor, lessor.connect(service) as client:

@@ -97,6 +97,7 @@ def test_other_websites_may_link_to_pages_but_not_embed_them() -> None:
     assert "but not embed it" in reason_for("same-site", "no-cors")
 
 
+@pytest.mark.slow
 def test_an_allowed_origin_gets_cors_headers(
     serve: Callable[..., "AbstractContextManager[WebClient]"], service: str
 ) -> None:

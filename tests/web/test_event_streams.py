@@ -51,6 +51,7 @@ def read_error(stream: bytes) -> str:
     return json.loads(data.removeprefix("data: "))["error"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "scope", "cause"),
     [("ann", {"right": "hold", "namespace": "default"}, "may not"), ("ben", {}, "rejected the key")],
@@ -98,6 +99,7 @@ def test_a_stream_sends_no_heartbeat_during_an_outage(
             cluster.start()
 
 
+@pytest.mark.slow
 def test_a_stream_warns_about_a_slash_and_announces_that_it_starts_over(
     cluster: Keyed, operator: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

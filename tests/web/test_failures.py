@@ -23,6 +23,7 @@ from .conftest import WebClient
 Serve = Callable[..., AbstractContextManager[WebClient]]
 
 
+@pytest.mark.slow
 def test_a_failed_client_is_replaced(serve: Serve, service: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: Any) -> None:
         raise RuntimeError("a bug in the client")
@@ -66,6 +67,7 @@ def test_the_exception_behind_a_failed_websocket_is_logged(
     )
 
 
+@pytest.mark.slow
 def test_an_event_stream_returns_504_if_the_nodes_are_unreachable(
     serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -91,6 +91,7 @@ def test_the_reference_is_current() -> None:
     assert PAGES["docs/reference/http-reference.md"].text == render_page(), "run `python tools/docs_http.py`"
 
 
+@pytest.mark.slow
 def test_the_reference_explains_every_field_and_error() -> None:
     lines = render_page().splitlines()
     assert [line for line in lines if line.endswith("|  |")] == [], "add them to web/api/field_descriptions.py"

@@ -65,6 +65,7 @@ def start_post(web: WebClient, key: str, body: dict[str, Any]) -> http.client.HT
     return connection
 
 
+@pytest.mark.slow
 def test_a_retry_returns_the_grant_renewed(web: WebClient, other: WebClient, key: str, client: lessor.Client) -> None:
     status, first = post(web, key)
     assert (status, [resource["path"] for resource in first["resources"]]) == (201, [["x"]])
@@ -90,6 +91,7 @@ def test_concurrent_retries_get_one_grant(
     assert [(status, body.get("token")) for status, body in responses] == [(201, lease.token)] * 12
 
 
+@pytest.mark.slow
 def test_a_retry_does_not_queue_behind_its_original(
     web: WebClient, other: WebClient, key: str, client: lessor.Client
 ) -> None:
@@ -100,6 +102,7 @@ def test_a_retry_does_not_queue_behind_its_original(
         assert {future.result()[1]["token"] for future in futures} == {client.describe("x")[0].token}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["released", "broken", "expired"])
 def test_an_ended_grant_is_an_error(
     web: WebClient, other: WebClient, key: str, client: lessor.Client, end: str
@@ -146,6 +149,7 @@ def test_a_denial_does_not_use_up_the_key(web: WebClient, key: str, client: less
     assert post(web, key, BODY | {"ttl": 300})[0] == 201
 
 
+@pytest.mark.slow
 def test_a_request_that_disconnected_can_be_retried(
     web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -224,6 +228,7 @@ def test_the_whole_namespace_can_be_acquired_with_a_key(web: WebClient, key: str
     assert (first[0], first[1]["token"]) == (201, replay[1]["token"])
 
 
+@pytest.mark.slow
 def test_a_retry_for_the_whole_namespace_does_not_queue_behind_its_original(
     web: WebClient, other: WebClient, key: str, client: lessor.Client
 ) -> None:
@@ -246,6 +251,7 @@ def test_a_wait_that_timed_out_does_not_use_up_the_key(
         until(lambda: len(client.describe("x")) == 1, "the abandoned claim is withdrawn")
 
 
+@pytest.mark.slow
 def test_a_wait_that_disconnected_keeps_its_place(
     web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -296,6 +302,7 @@ def test_waits_with_fresh_keys_do_not_starve_each_other(
     assert post(other, key, BODY | {"timeout": 30})[0] == 201
 
 
+@pytest.mark.slow
 def test_a_grant_that_arrives_during_a_look_at_the_queue_is_not_kept(
     web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -318,6 +325,7 @@ def test_a_grant_that_arrives_during_a_look_at_the_queue_is_not_kept(
     assert post(web, key, BODY | {"timeout": 30})[0] == 201
 
 
+@pytest.mark.slow
 def test_a_grant_whose_key_may_have_been_deleted_is_not_released(
     web: WebClient, service: str, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -474,6 +482,7 @@ def test_concurrent_sweeps_leave_the_newest_keys(monkeypatch: pytest.MonkeyPatch
     assert sweep_records([0] * 40, sweepers=3) == list(range(20, 40))
 
 
+@pytest.mark.slow
 def test_each_key_expires_by_its_own_time() -> None:
     """The clocks of the instances may differ."""
     assert sweep_records([0, 2 * limits.WEB_IDEMPOTENCY_S]) == [0]

@@ -54,6 +54,7 @@ def get(web: WebClient, client: lessor.Client, route: str, query: str = "") -> d
     return call_api(web, "GET", f"/api/{route}?namespace={quote(client.namespace)}&{query}")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("cluster_age")
 def test_leases_are_filtered_sorted_and_paged(
     web: WebClient, client: lessor.Client, monkeypatch: pytest.MonkeyPatch

@@ -141,6 +141,7 @@ def test_everything_works_behind_the_documented_nginx(service: str, loop: str, t
         check_prefix(proxy, service)
 
 
+@pytest.mark.slow
 def test_streams_and_websockets_pass_through_a_balancer(proxy: WebClient, balancer: Balancer, service: str) -> None:
     with closing(HTTPConnection(proxy.address, timeout=60)) as reader, lessor.connect(service) as client:
         reader.request("GET", f"{balancer.prefix}/api/events?name=x")
@@ -196,6 +197,7 @@ def test_the_health_check_of_haproxy_passes_without_the_access_token(service: st
         assert until(read_checks, "both instances have been checked") == ["L7OK", "L7OK"]
 
 
+@pytest.mark.slow
 def test_a_balancer_reports_the_callers_address_and_not_its_claim(
     proxy: WebClient, balancer: Balancer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -231,6 +233,7 @@ def test_everything_works_under_a_path_prefix(service: str, monkeypatch: pytest.
         assert web.request("GET", "/api/leases")[0] == 404
 
 
+@pytest.mark.slow
 def test_the_cookie_is_secure_behind_a_proxy_with_tls(service: str, loop: str) -> None:
     origin = "https://locks.example.com"
     with run_app(service, loop, access_token=TOKEN, origins=[origin]) as web:
@@ -244,6 +247,7 @@ def test_an_invalid_prefix_is_rejected(service: str, prefix: str) -> None:
         make_app(service, path_prefix=prefix)
 
 
+@pytest.mark.slow
 def test_a_browser_gets_a_404_page_that_links_to_the_dashboard(service: str) -> None:
     html = {"Accept": "text/html"}
     with run_app(service, path_prefix="/locks") as web:

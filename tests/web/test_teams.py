@@ -90,6 +90,7 @@ def test_everything_works_in_the_namespace(team: Team, *, in_url: bool) -> None:
         assert acquire_lock(socket) > token
 
 
+@pytest.mark.slow
 def test_a_missing_right_is_not_a_busy_lock(team: Team) -> None:
     web = team.serve()
     token = team.post(web)[1]["token"]
@@ -105,6 +106,7 @@ def test_a_missing_right_is_not_a_busy_lock(team: Team) -> None:
             socket.recv(timeout=60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", mostly_slow(["write", "read"]))
 def test_concurrent_retries_get_one_grant_without_the_key_namespace(team: Team, mode: str) -> None:
     with ThreadPoolExecutor(4) as pool:
@@ -113,6 +115,7 @@ def test_concurrent_retries_get_one_grant_without_the_key_namespace(team: Team, 
     assert {body.get("token") for _, body in responses} == {team.operator.describe("x")[0].token}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", mostly_slow(["write", "read"]))
 def test_the_whole_namespace_can_be_acquired_with_an_idempotency_key(team: Team, mode: str) -> None:
     web = team.serve()
@@ -140,6 +143,7 @@ def test_keys_survive_a_change_of_rights(team: Team, monkeypatch: pytest.MonkeyP
     assert team.operator.validate(shared)
 
 
+@pytest.mark.slow
 def test_keys_in_the_namespace_expire(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0.05)
     web = team.serve()
@@ -148,6 +152,7 @@ def test_keys_in_the_namespace_expire(team: Team, monkeypatch: pytest.MonkeyPatc
     until(lambda: team.post(web, "key")[0] == 201, "the key is deleted")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("granted_between", mostly_slow([True, False]))
 @pytest.mark.parametrize("instances", mostly_slow([1, 2]))
 def test_a_repeated_wait_keeps_its_place(
@@ -173,6 +178,7 @@ def test_a_repeated_wait_keeps_its_place(
         team.operator.release(lease["token"])
 
 
+@pytest.mark.slow
 def test_an_abandoned_wait_does_not_block_the_name_for_its_ttl(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
     web = team.serve()
@@ -184,6 +190,7 @@ def test_an_abandoned_wait_does_not_block_the_name_for_its_ttl(team: Team, monke
     assert team.post(web, "key")[0] == 201
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["", "key"])
 def test_the_deadline_after_a_long_wait_is_safe_and_usable(
     team: Team, key: str, monkeypatch: pytest.MonkeyPatch
@@ -199,6 +206,7 @@ def test_the_deadline_after_a_long_wait_is_safe_and_usable(
         assert time.monotonic() + 500 < deadline <= time.monotonic() + expires_in
 
 
+@pytest.mark.slow
 def test_renewals_and_releases_need_no_other_request(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     web, other = team.serve(), team.serve()
     url = f"/api/leases/{team.post(web)[1]['token']}"
@@ -249,6 +257,7 @@ def test_a_stopping_server_answers_its_waiters(team: Team) -> None:
         team.await_claims(1)
 
 
+@pytest.mark.slow
 def test_a_namespace_without_any_right_is_reported_at_startup(team: Team, caplog: pytest.LogCaptureFixture) -> None:
     team.serve()
     with run_app(team.cluster.connect_to.replace("tcp:", "lessor:") + "/typo"):

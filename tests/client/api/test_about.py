@@ -72,6 +72,7 @@ def test_a_register_is_written_with_any_token_that_covers_it(node: Embedded) -> 
             client.write_register("x", b"late", lease.token)
 
 
+@pytest.mark.slow
 def test_listings_cover_one_namespace_or_all(node: Embedded) -> None:
     with lessor.connect(node.endpoints, "here") as here, lessor.connect(node.endpoints, "there") as there:
         for client in (here, there):

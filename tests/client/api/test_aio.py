@@ -61,6 +61,7 @@ def test_a_lease_is_released_when_its_async_with_body_raises(run: Callable[[Body
     run(body)
 
 
+@pytest.mark.slow
 def test_try_acquire_returns_a_lease_or_none_and_acquire_waits_its_turn(run: Callable[[Body], None]) -> None:  # P7
     async def body(client: Client) -> None:
         lease = await client.try_acquire("x")
@@ -106,6 +107,7 @@ def test_a_lease_is_renewed_in_the_background_and_on_request(run: Callable[[Body
     run(body)
 
 
+@pytest.mark.slow
 def test_ended_is_set_on_both_release_and_loss(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
         released, lost = await client.acquire("x"), await client.acquire("y", ttl=0.3, auto_renew=False)
@@ -118,6 +120,7 @@ def test_ended_is_set_on_both_release_and_loss(run: Callable[[Body], None]) -> N
     run(body)
 
 
+@pytest.mark.slow
 def test_a_loss_sets_the_event_and_calls_the_callbacks(run: Callable[[Body], None]) -> None:  # P8
     async def body(client: Client) -> None:
         notifications: list[tuple[int, LeaseState]] = []
@@ -140,6 +143,7 @@ def test_a_loss_sets_the_event_and_calls_the_callbacks(run: Callable[[Body], Non
     run(body)
 
 
+@pytest.mark.slow
 def test_a_lock_lost_during_its_block_raises_lease_lost(run: Callable[[Body], None]) -> None:  # P8
     async def body(client: Client) -> None:
         with pytest.raises(LeaseLost, match="before the `with`"):
@@ -195,6 +199,7 @@ def test_many_tasks_are_served_in_fifo_order(run: Callable[[Body], None]) -> Non
     run(body)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wakeup_between_tasks", [False, True])
 def test_concurrent_requests_travel_in_one_packet(
     node: Embedded, run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch, *, wakeup_between_tasks: bool
@@ -286,6 +291,7 @@ def requests(frame: bytes) -> int:
 # --- a body that is cancelled when its lease is lost -----------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_cancel_on_loss_cancels_the_body(run: Callable[[Body], None]) -> None:  # P8
     async def body(client: Client) -> None:
         with pytest.raises(LeaseLost) as caught:
@@ -301,6 +307,7 @@ def test_cancel_on_loss_cancels_the_body(run: Callable[[Body], None]) -> None:  
     run(body)
 
 
+@pytest.mark.slow
 def test_a_simultaneous_cancellation_from_outside_is_not_swallowed(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
         async def work() -> None:
@@ -320,6 +327,7 @@ def test_a_simultaneous_cancellation_from_outside_is_not_swallowed(run: Callable
     run(body)
 
 
+@pytest.mark.slow
 def test_a_body_that_swallows_its_cancellation_still_raises_lease_lost(run: Callable[[Body], None]) -> None:  # P8
     async def body(client: Client) -> None:
         with pytest.raises(LeaseLost, match="before the `with`"):  # noqa: PT012 - it is the end of the body that raises
@@ -333,6 +341,7 @@ def test_a_body_that_swallows_its_cancellation_still_raises_lease_lost(run: Call
     run(body)
 
 
+@pytest.mark.slow
 def test_an_error_raised_during_cancellation_on_loss_is_kept(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
         with pytest.raises(ZeroDivisionError):  # noqa: PT012 - it is the end of the body that raises
@@ -348,6 +357,7 @@ def test_an_error_raised_during_cancellation_on_loss_is_kept(run: Callable[[Body
     run(body)
 
 
+@pytest.mark.slow
 def test_nested_cancel_on_loss_scopes_cancel_only_for_their_own_lease(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
         async with client.lock("outer", ttl=30, cancel_on_loss=True) as outer:
@@ -360,6 +370,7 @@ def test_nested_cancel_on_loss_scopes_cancel_only_for_their_own_lease(run: Calla
     run(body)
 
 
+@pytest.mark.slow
 def test_losing_the_outer_lease_cancels_through_an_inner_scope(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
         with pytest.raises(LeaseLost, match="'outer'"):
@@ -385,6 +396,7 @@ def test_releasing_a_lease_early_cancels_nothing(run: Callable[[Body], None]) ->
 # --- the engine ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_suspended_machine_loses_its_leases_on_resume(
     node: Embedded, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:  # P8
@@ -494,6 +506,7 @@ def test_a_client_belongs_to_the_loop_that_first_used_it(node: Embedded) -> None
         first.run(client.close())
 
 
+@pytest.mark.slow
 def test_an_unreachable_service_raises_unavailable_with_a_definite_outcome() -> None:  # P9
     async def body() -> None:
         async with lessor.aio.connect(f"tcp://127.0.0.1:{free_port()}", request_timeout=0.3) as client:
@@ -516,6 +529,7 @@ def test_a_loop_other_than_asyncios_is_refused_with_a_remedy() -> None:
         step.send(None)
 
 
+@pytest.mark.slow
 def test_the_blocking_client_does_not_import_asyncio() -> None:
     program = (
         "import sys, lessor; lessor.connect; print('asyncio' in sys.modules, 'lessor.client.aio.client' in sys.modules)"

@@ -128,6 +128,7 @@ def test_an_embedded_service_refuses_an_invalid_directory(
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_revoke_refuses_an_empty_holder(namespace_url: str) -> None:
     """P6: revoking for the holder "" used to end any lease."""
     with lessor.connect(namespace_url) as client:

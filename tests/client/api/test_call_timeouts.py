@@ -52,6 +52,7 @@ def test_every_call_has_a_timeout(cls: type) -> None:
     assert [name for name in list_calls(cls) if "timeout" not in inspect.signature(getattr(cls, name)).parameters] == []
 
 
+@pytest.mark.slow
 def test_every_call_gives_up_at_its_timeout() -> None:
     node = lessor.embedded()
     with node, lessor.connect(node.endpoints, request_timeout=WEEK, session_timeout=1800) as client:
@@ -102,6 +103,7 @@ def test_recipes_give_up_at_their_timeout(make: Callable[[Any], Any], names: str
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_all_requests_of_a_call_share_one_deadline(client: lessor.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LIST_PAGE_MAX", 1)
     leases = [client.acquire(name) for name in "abc"]

@@ -10,6 +10,8 @@ import pytest
 
 import lessor
 
+from ...support.tiers import mostly_slow
+
 asgiref = pytest.importorskip("asgiref.sync")
 celery = pytest.importorskip("celery")
 django = pytest.importorskip("django.utils.decorators")
@@ -139,7 +141,7 @@ async def finish(result):
     return result
 
 
-@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("is_async", mostly_slow([False, True]))
 @pytest.mark.parametrize("decorator", LEASES | LIMITS)
 def test_a_callable_is_guarded_or_refused_with_advice(node, client, decorator, is_async):
     def call(kind):

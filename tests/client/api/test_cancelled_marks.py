@@ -11,12 +11,13 @@ from lessor.cli import app
 from lessor.cli.commands.lock import acquire, claim
 from lessor.client.aio import connection
 
+from ...support.tiers import mostly_slow
 from ...support.waiting import until
 from ..loops import run_with_client
 from ..marking_calls import MARKING_CALLS, list_marks
 
 
-@pytest.mark.parametrize("kind", MARKING_CALLS)
+@pytest.mark.parametrize("kind", mostly_slow(MARKING_CALLS))
 def test_a_task_that_is_cancelled_just_after_any_response_leaves_no_mark(node, client, monkeypatch, kind):
     runs, resolve = [], connection._resolve
 
@@ -48,6 +49,7 @@ def lock(node, client, command):
     return app.main([*options.split(), command])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["signal", "loss", "exec"])
 def test_a_command_that_never_starts_leaves_no_mark(node, client, monkeypatch, cause):
     def mark_start(*arguments, real=acquire.mark_start):

@@ -172,6 +172,7 @@ async def test_a_block_holds_the_name_until_it_ends_or_fails(api, kind):
         await api.until(lambda: not api.is_taken())
 
 
+@pytest.mark.slow
 @each(mostly_slow([*KINDS, "try_lock"]))
 @scenario
 async def test_a_block_reports_that_its_lease_was_lost(api, kind):
@@ -194,6 +195,7 @@ async def test_every_wait_for_an_enclosing_block_raises(api, kind):
     await api.inside(api.module.try_lock("x") if kind == "try_lock" else KINDS[kind](api), body)
 
 
+@pytest.mark.slow
 @each(mostly_slow([*KINDS, "try_lock"]))
 @scenario
 async def test_every_blocking_wait_for_a_task_of_the_same_loop_raises(api, kind):
@@ -216,6 +218,7 @@ async def test_every_blocking_wait_for_a_task_of_the_same_loop_raises(api, kind)
     await (hold() if api.name == "asyncio" else call(asyncio.run, hold()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("holder", ["direct entry", "generator", "max_hold", "another loop"])
 def test_a_blocking_wait_in_a_task_goes_on_if_the_lease_can_end_without_the_loop(client, holder):
     lock = client.lock("x", max_hold=600 if holder == "max_hold" else None)
@@ -255,6 +258,7 @@ def test_a_blocking_wait_in_a_task_goes_on_if_the_lease_can_end_without_the_loop
         assert asyncio.run(wait() if holder == "another loop" else main())
 
 
+@pytest.mark.slow
 def test_a_blocking_read_in_a_task_waits_behind_a_writer_that_may_give_up(node, client, monkeypatch):
     def dismiss_the_writer():
         until(lambda: checked.called or done.is_set(), "the reader has checked its queue")
@@ -289,6 +293,7 @@ async def test_an_attempt_that_does_not_block_accepts_a_timeout_of_none(api, kin
     await call(lock.release)
 
 
+@pytest.mark.slow
 @each(mostly_slow(KINDS))
 @scenario
 async def test_every_attempt_that_does_not_wait_fails_inside_a_block(api, kind):
@@ -323,6 +328,7 @@ async def test_a_stray_exit_releases_nothing(api, kind):
         await body(lock.lease if kind in LOCKS else acquired)
 
 
+@pytest.mark.slow
 @each(mostly_slow(KINDS))
 @scenario
 async def test_a_direct_entry_can_be_exited_elsewhere_once(api, kind):
@@ -345,6 +351,7 @@ async def test_nested_direct_entries_of_a_reentrant_lock_can_be_exited_elsewhere
         assert lease.held is held
 
 
+@pytest.mark.slow
 @scenario
 async def test_a_reentrant_acquire_outlives_the_block_around_it(api):
     lock = api.client.reentrant_lock("x")
@@ -356,6 +363,7 @@ async def test_a_reentrant_acquire_outlives_the_block_around_it(api):
     assert await call(lock.release)
 
 
+@pytest.mark.slow
 @each(mostly_slow(ONE_OF_EACH))
 @scenario
 async def test_ended_acquisitions_are_forgotten(api, kind):
@@ -368,6 +376,7 @@ async def test_ended_acquisitions_are_forgotten(api, kind):
     assert await outcome(lock.release) is LockMisused
 
 
+@pytest.mark.slow
 @each(mostly_slow(["lock", "reentrant", "cached", "default semaphore"]))
 @scenario
 async def test_a_copy_holds_nothing(api, kind):
@@ -379,6 +388,7 @@ async def test_a_copy_holds_nothing(api, kind):
     await call(getattr(lock, api.exit), None, None, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", ["0.4.0", "0.5.0"])
 @scenario
 async def test_the_pickles_of_earlier_releases_work(api, release):
@@ -405,6 +415,7 @@ IDIOMS = {
 """The arguments with which each library's `acquire` gives up on a lock that is taken."""
 
 
+@pytest.mark.slow
 @each(mostly_slow(ACQUIRABLE))
 @scenario
 async def test_foreign_arguments_acquire_only_a_free_lock_or_raise(api, kind):
@@ -440,6 +451,7 @@ async def release_if_owned(lock):
         await call(lock.release)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("attempt", mostly_slow(["failed", "invalid", "released"]))
 @pytest.mark.parametrize("holder", mostly_slow(["acquire", "with"]))
 @scenario
@@ -457,6 +469,7 @@ async def test_redis_release_if_owned_leaves_another_callers_lease_alone(api, at
     await call(lock.release)
 
 
+@pytest.mark.slow
 @each(mostly_slow(LOCKS))
 @scenario
 async def test_redis_release_if_owned_releases_only_in_the_caller_that_acquired(api, kind, caplog):
@@ -542,6 +555,7 @@ async def test_released_differences(api, kind, situation):
     assert await situation(api, KINDS[kind](api)) == DIFFERENCES[situation][ONE_OF_EACH.index(kind)]
 
 
+@pytest.mark.slow
 @scenario
 async def test_released_owned_describes_the_object_to_a_caller_that_never_tried_to_acquire(api, caplog):
     """Monitors and handovers rely on this. It could also be redis-py's idiom, so a release that follows it warns."""

@@ -52,6 +52,7 @@ DEFERRING = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("decorator", mostly_slow(["lock", "singleton"]))
 @pytest.mark.parametrize("function", mostly_slow(DEFERRING))
 def test_a_result_that_would_run_after_the_release_is_refused(
@@ -86,6 +87,7 @@ def test_a_lock_decorates_a_plain_function(client: lessor.Client) -> None:
     assert client.describe("x") == []
 
 
+@pytest.mark.slow
 def test_a_lock_decorates_a_coroutine_method(node: Embedded, client: lessor.Client) -> None:
     async def body(client: Client) -> None:
         class Counter:
@@ -134,6 +136,7 @@ def test_a_coroutine_wrapper_of_a_plain_function_is_accepted(node: Embedded, cli
     run_with_client(node, client.namespace, body)
 
 
+@pytest.mark.slow
 def test_a_job_that_loses_the_cluster_while_it_waits_fails_instead_of_being_skipped() -> None:  # P9
     with running_node() as node, lessor.connect(node.endpoints) as client, pytest.MonkeyPatch.context() as patched:
         patched.setattr("lessor.client.sync.connection.CLOSE_TIMEOUT_MS", 100)

@@ -104,6 +104,7 @@ def test_a_default_client_that_has_failed_is_replaced():
         assert lease.held
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("inner", [("x", 1), "x", ("x", 1, "below"), lessor.read("x")])
 def test_a_conflicting_lock_inside_the_block_is_refused_instead_of_waiting_forever(inner):
     with lessor.lock(("x", 1)), lessor.lock(("x", 2)), pytest.raises(lessor.LockMisused), lessor.lock(inner):
@@ -156,6 +157,7 @@ class Tenant(enum.IntEnum):
     ACME = 7
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("segment", "text"),
     [(42, "42"), (Tenant.ACME, "7"), (dt.date(2027, 1, 31), "2027-01-31"), (uuid.UUID(int=1), str(uuid.UUID(int=1)))],
@@ -249,6 +251,7 @@ def test_semaphores_and_reentrant_locks_decorate(client):
     assert held(client) == []
 
 
+@pytest.mark.slow
 def test_each_event_loop_gets_a_client_that_ends_with_it(client):
     @lessor.aio.lock(lambda name: name)
     async def session(name):
@@ -284,6 +287,7 @@ def describe_own_lock(name):
         return observer.describe(name)[0].holder.endswith(f":{os.getpid()}")
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_forked_worker_uses_its_own_session():
     assert describe_own_lock("x")
@@ -329,6 +333,7 @@ def test_functions_sent_by_value_lock_in_the_senders_namespace(node, client, con
     assert done.stdout.split() == [b"1"] * len(functions), done.stderr.decode()
 
 
+@pytest.mark.slow
 def test_a_pickled_lock_does_not_own_the_originals_lease(client):
     lock = client.lock("x")
     with lock:

@@ -3,6 +3,8 @@
 import contextlib
 import threading
 
+import pytest
+
 import lessor
 
 from ...support.waiting import until
@@ -29,6 +31,7 @@ def test_describe_returns_a_queue_larger_than_one_response(namespace_url: str) -
         assert other.held
 
 
+@pytest.mark.slow
 def test_describe_returns_overlapping_claims_beyond_the_first_response(namespace_url: str) -> None:
     with lessor.connect(namespace_url) as client:
         above = client.acquire(lessor.read("x"), data=DATA)

@@ -44,6 +44,7 @@ def test_a_program_that_is_refused_now_and_then_asks_every_time():
     assert count_requests(range(0, 20_000, 200), lambda: 1, 3) == 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cost_max", [1, 1_000])
 def test_a_flood_of_concurrent_calls_sends_at_most_twenty_requests_a_second(rng, cost_max):
     assert count_requests(range(20_000), lambda: rng.randint(1, cost_max), 30) <= 20 * 20

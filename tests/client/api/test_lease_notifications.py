@@ -22,6 +22,7 @@ from ...support.waiting import until
 # --- callbacks and events --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_callbacks_run_in_their_own_thread_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "lessor.client.sync.connection.CLOSE_TIMEOUT_MS", 100
@@ -43,6 +44,7 @@ def test_callbacks_run_in_their_own_thread_in_order(monkeypatch: pytest.MonkeyPa
     assert any(is_notified_of_both(ttl) for ttl in escalating_timeouts(0.9))
 
 
+@pytest.mark.slow
 def test_a_change_is_delivered_later_when_no_thread_can_start(
     client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -59,6 +61,7 @@ def test_a_change_is_delivered_later_when_no_thread_can_start(
     assert [state for state in notifications if state is not LeaseState.HELD] == [LeaseState.JEOPARDY, LeaseState.LOST]
 
 
+@pytest.mark.slow
 def test_a_loss_is_reported_once_threads_can_start_again(
     client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -81,6 +84,7 @@ def test_a_loss_is_reported_once_threads_can_start_again(
     assert len(notifications) == 2
 
 
+@pytest.mark.slow
 def test_a_stuck_callback_delays_nothing_else(client: lessor.Client) -> None:
     stuck, leave = threading.Event(), threading.Event()
     lost: list[str] = []
@@ -139,6 +143,7 @@ def test_a_release_is_a_change_but_not_a_loss(client: lessor.Client) -> None:
         lease.check()
 
 
+@pytest.mark.slow
 def test_ended_is_set_on_both_release_and_loss(client: lessor.Client) -> None:
     """A thread working under the lease has only one event to wait for."""
     released, lost = client.acquire("x"), client.acquire("y", ttl=0.3, auto_renew=False)
@@ -152,6 +157,7 @@ def test_ended_is_set_on_both_release_and_loss(client: lessor.Client) -> None:
     assert late.ended.is_set(), "also if nobody had requested it before"
 
 
+@pytest.mark.slow
 def test_a_loss_is_noticed_while_the_main_thread_is_busy(client: lessor.Client) -> None:
     """One timely notice is enough, since a stalled machine delays it."""
 
@@ -165,6 +171,7 @@ def test_a_loss_is_noticed_while_the_main_thread_is_busy(client: lessor.Client) 
     assert any(late_ms() < 1_000 for _ in range(10))
 
 
+@pytest.mark.slow
 def test_a_suspended_machine_loses_its_leases_on_resume(node: Embedded, monkeypatch: pytest.MonkeyPatch) -> None:
     with lessor.connect(node.endpoints, "suspended", session_timeout=300) as client:
         lease = client.acquire("x", ttl=300)  # without the suspend, nothing would be due for a minute
@@ -229,6 +236,7 @@ def test_renewal_lateness_is_reported(client: lessor.Client) -> None:
     assert client.acquire("y", auto_renew=False).renewal_lateness == 0.0
 
 
+@pytest.mark.slow
 def test_a_lease_ends_after_max_hold(client: lessor.Client) -> None:
     lease = client.acquire("x", ttl=30, max_hold=0.3)
     assert lease.remaining() <= 0.3
@@ -241,6 +249,7 @@ def test_a_lease_ends_after_max_hold(client: lessor.Client) -> None:
 # --- tickets ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_detached_lease_can_be_resumed_with_its_ticket(node: Embedded, client: lessor.Client) -> None:
     def survives(ttl: float) -> bool:
         with lessor.connect(node.endpoints, client.namespace, holder="first") as first:

@@ -176,6 +176,7 @@ def test_with_and_acquire_can_be_combined(client: lessor.Client) -> None:
         lock.release()
 
 
+@pytest.mark.slow
 def test_acquire_uses_the_locks_timeout_and_can_be_cancelled(client: lessor.Client) -> None:
     lock, outcomes = client.lock("x", timeout=0.1), []
     with client.lock("x"):
@@ -249,6 +250,7 @@ def test_a_release_that_does_not_wait_returns_before_the_response(client: lessor
     assert client.acquire("x", timeout=60).token > lease.token
 
 
+@pytest.mark.slow
 def test_closing_waits_for_the_releases_of_detached_leases(node, client: lessor.Client, monkeypatch) -> None:
     with lessor.connect(node.endpoints, client.namespace) as leaving:
         leases = [leaving.acquire(f"x{number}", ttl=600, detached=True) for number in range(40)]

@@ -363,8 +363,8 @@ def list_rows(option, cell):
 @pytest.mark.parametrize(
     ("module", "option"),
     [
-        pytest.param(module, option, id=f"{module.__name__}-{option}")
-        for module in (lessor, lessor.aio)
+        pytest.param(module, option, id=f"{module.__name__}-{option}", marks=marks)
+        for module, marks in ((lessor, pytest.mark.slow), (lessor.aio, ()))
         for option in OPTIONS
         if module is lessor.aio or option != "cancel_on_loss"
     ],
@@ -384,6 +384,7 @@ def test_the_option_works_through_every_call_that_has_it(connect, monkeypatch, m
     check_all(globals()[f"check_{option}"], api, list_rows(option, "+"))
 
 
+@pytest.mark.slow
 @each_api
 def test_the_other_timeouts_limit_the_wait_for_a_response(connect, module):
     def check(api, row):
@@ -394,6 +395,7 @@ def test_the_other_timeouts_limit_the_wait_for_a_response(connect, module):
         check_all(check, connect(module, f"tcp://127.0.0.1:{ports.bases[0]}"), list_rows("timeout", "~"))
 
 
+@pytest.mark.slow
 @each_api
 def test_the_other_timeouts_do_not_wait_for_a_holder(connect, module):
     def check(api, row):
@@ -443,6 +445,7 @@ def test_every_try_lock_rejects_the_same_mistakes(module, owner):
             decorator(lambda: None)
 
 
+@pytest.mark.slow
 @each_api
 def test_the_advice_for_a_list_of_names_works(connect, module):
     with pytest.raises(BadRequest) as raised:
@@ -518,6 +521,7 @@ def test_a_recipe_has_the_options_of_the_method_that_creates_it(module):
         assert list_options(resolve(module, recipe)) == list_options(resolve(module, method))
 
 
+@pytest.mark.slow
 @each_api
 def test_help_shows_type_aliases_unexpanded_and_tools_can_resolve_them(module):
     for name, function in list_public_calls(module).items():

@@ -56,6 +56,7 @@ def test_a_lease_that_another_client_ends_is_logged(cause, node, client, losses)
     assert cause in line
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("terms", "cause"),
     [({"auto_renew": False}, "expired"), ({"max_hold": 1}, "max_hold"), ({"progress_timeout": 0.1}, "expired")],
@@ -72,6 +73,7 @@ def test_a_lease_that_runs_out_is_logged_by_an_asyncio_client(terms, cause, node
     assert cause in line
 
 
+@pytest.mark.slow
 def test_leases_that_end_as_intended_are_not_logged(node, losses):
     with lessor.connect(node.endpoints, "intended") as client, lessor.connect(node.endpoints, "intended") as other:
         client.acquire("released", ttl=600).release()
@@ -102,6 +104,7 @@ def test_a_mass_loss_is_summarized(losses):
     assert "'other'" in broken
 
 
+@pytest.mark.slow
 def test_a_holder_that_meets_an_empty_server_names_the_likely_cause(tmp_path, caplog, losses):  # P3
     endpoints = free_endpoints(1)
     with lessor.connect(endpoints[1], session_timeout=120) as client:

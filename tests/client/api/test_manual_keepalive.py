@@ -88,6 +88,7 @@ def test_a_client_is_notified_that_its_session_was_taken_over(namespace_url: str
             lessor.connect(namespace_url, auto_ping=0)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_a_task_is_notified_in_its_event_loop_but_not_after_close(namespace_url: str) -> None:
     async def use(endpoints: str, session_timeout: float) -> None:
         notifications = asyncio.Event()

@@ -14,6 +14,7 @@ from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared.pool import Pool, parse_pool
 from lessor.core.wire.commands import ClaimAny
 
+from ...support.tiers import mostly_slow
 from ...support.waiting import until
 from .test_conformance import api, call, outcome, scenario  # noqa: F401 - `api` is a fixture
 
@@ -92,6 +93,7 @@ async def test_work_that_succeeds_without_its_lease_is_still_marked(api, has_suc
     assert await run_once(api) is SKIPPED
 
 
+@pytest.mark.slow
 def test_work_that_blocks_the_loop_past_its_ttl_is_marked_and_reports_the_loss(node, client):
     async def work():
         client.wait_free("x", timeout=60)
@@ -106,6 +108,7 @@ def test_work_that_blocks_the_loop_past_its_ttl_is_marked_and_reports_the_loss(n
     assert client.once("x", keep="1h")(lambda: "ran")() is SKIPPED
 
 
+@pytest.mark.slow
 @scenario
 async def test_work_that_happens_after_the_return_is_refused_and_not_marked(api):
     def generate():
@@ -155,12 +158,14 @@ async def test_a_refusal_says_when_to_retry(api, wait):
     assert 3000 < pickle.loads(pickle.dumps(raised.value)).retry_after == raised.value.retry_after < 3610
 
 
+@pytest.mark.slow
 @scenario
 async def test_a_caller_waits_for_its_permit(api):
     limit = pickle.loads(pickle.dumps(api.module.rate_limit("x", 1, per=0.1)))
     assert [await api.inside(limit, lambda _: "ran") for _ in range(2)] == ["ran", "ran"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wait", [None, 600])
 @scenario
 async def test_a_stale_permit_is_replaced_within_the_same_timeout(api, sent, monkeypatch, wait):
@@ -218,6 +223,7 @@ def test_a_client_remembers_few_limits(client, monkeypatch):
 # --- lock_any and workers --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wait", [0, None])
 @scenario
 async def test_the_last_free_name_of_a_large_pool_is_found(api, wait):
@@ -229,6 +235,7 @@ async def test_the_last_free_name_of_a_large_pool_is_found(api, wait):
     assert not await call(lock.acquire, False)
 
 
+@pytest.mark.slow
 def test_a_full_pool_serves_its_waiters_in_order_without_a_herd(node, client, sent):
     async def use(own, number):
         async with own.lock_any(NAMES[:2]):
@@ -332,13 +339,14 @@ async def serve_in_turn(workers, turns):
     return served
 
 
-@pytest.mark.parametrize(("size", "capacity"), [(2, 1), (5, 1), (9, 1), (5, 2), (9, 4), (3, 5), (17, 3)])
+@pytest.mark.parametrize(("size", "capacity"), mostly_slow([(2, 1), (5, 1), (9, 1), (5, 2), (9, 4), (3, 5), (17, 3)]))
 @scenario
 async def test_a_worker_that_releases_its_tasks_gets_each_in_turn(api, size, capacity):
     served = await serve_in_turn(api.client.workers(NAMES[:size], capacity), 2 * size)
     assert len(set(served[:size])) == len(set(served[size:])) == size
 
 
+@pytest.mark.slow
 @scenario
 async def test_a_worker_that_never_waits_gets_the_tasks_that_others_release(api):
     workers = api.client.workers(list("abcde"), 1)
@@ -347,6 +355,7 @@ async def test_a_worker_that_never_waits_gets_the_tasks_that_others_release(api)
     assert set(await serve_in_turn(workers, 15)) == set("abcde")
 
 
+@pytest.mark.slow
 @scenario
 async def test_a_task_keeps_its_turn_when_the_service_is_busy(api, monkeypatch):
     claims = []

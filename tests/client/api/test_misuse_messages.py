@@ -18,6 +18,7 @@ def job():
     pass
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", mostly_slow(["x", lambda: "x"]))
 @pytest.mark.parametrize("decorator", mostly_slow([lessor.lock, lessor.recipes.singleton, locked_transaction]))
 def test_decorators_in_the_wrong_order(decorator, name):
@@ -50,6 +51,7 @@ async def refresh_async(url):
 DECORATORS = ["lock", "singleton", "reentrant_lock", "cached_lock", "semaphore"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "advice"),
     [

@@ -31,6 +31,7 @@ def charge(api, body=must_not_run, amount=5, *, name="x", **options):
     return api.decorated(api.client.once(name, keep="1h", **options), body)
 
 
+@pytest.mark.slow
 @scenario
 async def test_a_duplicate_returns_the_first_result(api):
     for index, value in enumerate([None, b"", {"payment": [7, 0.5]}, bytes(limits.RESULT_BYTES_MAX)]):
@@ -93,6 +94,7 @@ async def test_bad_options_are_refused_before_the_work(api):
     assert await charge(api, lambda _: "paid", amount=6) == "paid"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("amount", "fails", "expected"), [(5, False, "first"), (6, False, FingerprintDiffers), (6, True, "second")]
 )
@@ -113,6 +115,7 @@ async def test_a_waiting_duplicate_is_compared_only_with_a_success(api, amount, 
     assert (type(error) if (error := duplicates[0].exception()) else duplicates[0].result()) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_successor", [False, True])
 @scenario
 async def test_work_that_has_lost_its_lease_still_leaves_its_result(api, has_successor):
@@ -156,6 +159,7 @@ def test_a_call_warns_if_it_returns_before_its_mark_is_confirmed(client, monkeyp
     assert "'x' has succeeded, but is not yet marked as done" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_thousand_duplicates_of_the_largest_result_leave_a_lock_alone(node, client):
     async def work():
         runs.append(None)
@@ -179,6 +183,7 @@ def get_amount(amount):
     return amount
 
 
+@pytest.mark.slow
 def test_a_pickled_decorator_replays_in_a_local_directory(tmp_path):
     with lessor.connect(f"local:{tmp_path}") as client:
         once = client.once(get_amount, keep="1h", replay=True, fingerprint=get_amount)

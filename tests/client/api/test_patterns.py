@@ -41,6 +41,7 @@ def test_try_lock_hides_no_error_of_its_block(client):
     assert client.leases() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timeout", [0, 0.05])
 @pytest.mark.parametrize("connected", [False, True])
 def test_try_lock_does_not_report_an_outage_as_taken(timeout, connected):
@@ -161,6 +162,7 @@ def test_a_job_without_a_name_says_so():
             lessor.recipes.singleton(lambda: None)(*arguments)
 
 
+@pytest.mark.slow
 def test_the_lease_of_a_lost_ticket_expires(client):
     lease = lessor.default_client().try_acquire("x", ttl=1, detached=True, auto_renew=False)
     assert client.acquire("x", timeout=60).token > lease.token

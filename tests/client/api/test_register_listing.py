@@ -68,6 +68,7 @@ def test_a_large_listing_is_repeated_until_it_is_stable(
     assert [(each.name, each.data) for each in client.registers("db", data=True)] == [("db/b", b"1"), ("db/c", b"1")]
 
 
+@pytest.mark.slow
 def test_a_large_listing_that_keeps_changing_is_refused(
     client: lessor.Client, lease: lessor.Lease, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -54,6 +54,7 @@ def test_views_show_when_a_lease_was_renewed(client: lessor.Client) -> None:
         assert [view.renewed_ago is not None and view.renewed_ago < 20 for view in client.leases()] == [True, False]
 
 
+@pytest.mark.slow
 def test_ping_needs_a_responsive_service(client: lessor.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "lessor.client.sync.connection.CLOSE_TIMEOUT_MS", 100

@@ -119,6 +119,7 @@ def test_a_new_request_does_not_overtake_queued_ones() -> None:  # P7
     assert (held_back.call.number > 0, newcomer.call.number) == (True, 0)
 
 
+@pytest.mark.slow
 def test_queued_requests_survive_the_end_of_the_session() -> None:
     world = World()
     client = world.client(session_timeout_ms=900)

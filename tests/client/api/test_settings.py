@@ -41,6 +41,7 @@ IGNORE = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["LESSOR_NAMESPACE", "LESSOR setting"])
 def test_a_namespace_is_never_ignored_silently(lessor_node, monkeypatch, caplog, source):
     monkeypatch.setattr(settings, "_configured", None)
@@ -70,6 +71,7 @@ DEFAULTS = [FOLLOW[0], FOLLOW[1], *JOBS, lambda _: lessor.default_client()]
 CLIENTS = [lessor.connect, lessor.Client, lessor.aio.connect, lessor.aio.Client]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["variable", "code"])
 def test_whatever_finds_the_cluster_finds_the_namespace(url, monkeypatch, caplog, source):
     if source == "variable":

@@ -104,6 +104,7 @@ def test_acquire_waits_for_its_turn(make: Callable[..., Client]) -> None:
     assert later.result(timeout=60).token > lease.token
 
 
+@pytest.mark.slow
 def test_a_timed_out_acquire_leaves_the_queue(make: Callable[..., Client]) -> None:  # P9
     first, second = make(), make()
     first.acquire("x")
@@ -114,6 +115,7 @@ def test_a_timed_out_acquire_leaves_the_queue(make: Callable[..., Client]) -> No
     until(lambda: len(first.describe("x")) == 1, "nobody is queued")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", ["held by another", "closed", "unreachable"])
 def test_with_is_not_entered_without_the_lease(make: Callable[..., Client], why: str) -> None:
     client = make()
@@ -131,6 +133,7 @@ def test_with_is_not_entered_without_the_lease(make: Callable[..., Client], why:
     assert not entered
 
 
+@pytest.mark.slow
 def test_a_lease_is_renewed_in_the_background(make: Callable[..., Client]) -> None:
     client = make()
 
@@ -141,6 +144,7 @@ def test_a_lease_is_renewed_in_the_background(make: Callable[..., Client]) -> No
     assert any(survives(ttl) for ttl in escalating_timeouts(0.4))
 
 
+@pytest.mark.slow
 def test_a_lease_without_auto_renew_expires_at_its_deadline(make: Callable[..., Client]) -> None:  # P8
     client = make()
     lease = client.acquire("x", ttl=0.2, auto_renew=False)
@@ -197,6 +201,7 @@ def test_a_released_lease_cannot_be_renewed(make: Callable[..., Client]) -> None
         lease.renew()
 
 
+@pytest.mark.slow
 def test_a_lease_without_a_ttl_is_kept_by_its_client(make: Callable[..., Client]) -> None:
     leases = (make(session_timeout=timeout).acquire("x", ttl=None) for timeout in escalating_timeouts(0.5))
     lease = next(lease for lease in leases if outlives(lease, 0.4))  # kept by its pings
@@ -379,6 +384,7 @@ def test_close_fails_a_call_to_an_unreachable_service() -> None:
     assert isinstance(calls.exception(timeout=50), ClientClosed)
 
 
+@pytest.mark.slow
 def test_a_detached_lease_outlives_its_client(make: Callable[..., Client]) -> None:
     client, other = make(), make()
     client.acquire("x", ttl=0.4, detached=True, auto_renew=False)
@@ -387,6 +393,7 @@ def test_a_detached_lease_outlives_its_client(make: Callable[..., Client]) -> No
     assert [event.kind for event in other.events("x", since=0).events] == ["granted", "expired"]
 
 
+@pytest.mark.slow
 def test_an_unreachable_service_raises_unavailable_with_a_definite_outcome() -> None:  # P9
     with lessor.connect(unused_endpoint(), request_timeout=0.3) as client:
         calls: list[Callable[[], Any]] = [

@@ -208,6 +208,7 @@ async def scenario(endpoints: str, example: Callable[[Any], Any]) -> None:
         await example(client)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", mostly_slow(EXAMPLES))
 def test_the_docstring_examples_run(module: str) -> None:
     with running_node() as node, lessor.connect(node.endpoints) as client:
@@ -256,6 +257,7 @@ def members(module: Any) -> Iterator[Any]:
                 yield from vars(found).values()
 
 
+@pytest.mark.slow
 def test_acquire_with_timeout_zero_raises_acquire_timeout(namespace_url: str) -> None:
     """P9: like `--timeout 0` of the command."""
     with lessor.connect(namespace_url) as client:
@@ -281,6 +283,7 @@ def work_until_lost(lease: Lease, error: type[Exception] | None) -> None:
         raise error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "expected"), [(None, lessor.LeaseLost), (ZeroDivisionError, ZeroDivisionError)])
 def test_a_lock_lost_during_its_block_raises_lease_lost(
     namespace_url: str, error: type[Exception] | None, expected: type[Exception]
@@ -416,6 +419,7 @@ def test_with_on_an_ended_lease_raises_lease_lost(namespace_url: str) -> None:
         asyncio.run(scenario())
 
 
+@pytest.mark.slow
 def test_client_release_accepts_a_lease_or_a_token(namespace_url: str) -> None:
     with lessor.connect(namespace_url) as client:
         lease = client.acquire("x")

@@ -98,6 +98,7 @@ def test_a_span_does_not_reveal_the_secret(otel, monkeypatch):
     assert not any(secret in span.to_json() for span in otel.spans)
 
 
+@pytest.mark.slow
 def test_waits_that_fail_say_why(otel):
     async def main():
         async with lessor.aio.lock("x"):
@@ -124,6 +125,7 @@ def test_a_blocked_exporter_does_not_stall_renewals(otel, client):
         resume.set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["on_start", "on_end"])
 def test_a_broken_processor_does_not_fail_a_lock(otel, client, method):
     setattr(otel.processor, method, lambda *_, **__: 1 / 0)
@@ -139,6 +141,7 @@ def test_it_can_be_turned_off(otel):
     assert otel.spans == []
 
 
+@pytest.mark.slow
 def test_only_telemetry_needs_the_extra():
     program = """
 import sys, lessor

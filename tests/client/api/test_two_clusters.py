@@ -49,6 +49,7 @@ def test_lock_reports_two_clusters(nodes: list[Node], tmp_path: Path, capfd: pyt
     assert f"{' and '.join(sorted(endpoints))} {CONFLICT}" in done.err
 
 
+@pytest.mark.slow
 def test_a_client_recovers_when_one_cluster_stops(nodes: list[Node]) -> None:
     with lessor.connect([node.endpoints for node in nodes]) as client:
 
@@ -81,6 +82,7 @@ def test_the_asyncio_client_closes_the_connections_of_its_probes(tmp_path: Path)
         asyncio.run(use(endpoints[until(lambda: query_status(list(endpoints.values())).leader, "a node leads")]))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("api", ["blocking", "asyncio"])
 def test_two_servers_behind_one_name_grant_nothing(api: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     require_linux("several loopback addresses")

@@ -28,6 +28,7 @@ FILE_NAMES = [
 ]
 
 
+@pytest.mark.slow
 def test_names_are_exact(client):
     names = [*FILE_NAMES, "10 kg.csv", "10kg.csv", "\xe9", "e\u0301", "x", "x\u200b", "\ufeffx", "x\u3000", "\u3000"]
     for name in names:
@@ -35,6 +36,7 @@ def test_names_are_exact(client):
     assert sorted(lease.path[1] for lease in client.leases()) == sorted(names)
 
 
+@pytest.mark.slow
 def test_the_first_request_of_a_new_cluster_may_have_such_a_name(monkeypatch):
     monkeypatch.setattr(limits, "UPGRADE_WAIT_MS", 60_000)  # in case the machine stalls
 
@@ -88,6 +90,7 @@ def test_messages_escape_the_name(client):
         assert ESCAPED_NAME[:20] in text
 
 
+@pytest.mark.slow
 def test_a_right_covers_exactly_its_name(tmp_path):
     with keyed(tmp_path, 1) as cluster:
         with lessor.connect(cluster.connect_to, key=cluster.key("alice")) as operator:

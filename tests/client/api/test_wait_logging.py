@@ -138,6 +138,7 @@ def test_an_error_says_why_an_endpoint_cannot_be_reached(
         until(is_named, cause)
 
 
+@pytest.mark.slow
 def test_a_blocked_event_loop_is_not_reported_as_an_outage() -> None:
     def stall() -> None:
         overdue_ms = clock.now_ms() + 100 + 2 * STALL_MS

@@ -4,6 +4,8 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import pytest
+
 import lessor
 from lessor.core.limits import CLAIMS_PER_PING_MAX
 
@@ -41,6 +43,7 @@ def test_waiting_shows_how_many_waiters_are_ahead_and_updates(namespace_url: str
         assert client.waiting() == []
 
 
+@pytest.mark.slow
 def test_waiting_works_in_the_asyncio_client(namespace_url: str) -> None:
     async def scenario(endpoints: str) -> None:
         async with lessor.aio.connect(endpoints) as client:
@@ -67,6 +70,7 @@ def test_waiting_works_in_the_asyncio_client(namespace_url: str) -> None:
     asyncio.run(scenario(namespace_url))
 
 
+@pytest.mark.slow
 def test_waiting_is_current_for_more_claims_than_one_ping_holds() -> None:
     world = World()
     holder, other, client = (world.client() for _ in range(3))

@@ -257,6 +257,7 @@ def test_a_watch_reads_past_events_across_pages(client: lessor.Client) -> None:
         assert kinds(watch, 2 * EVENT_PAGE_MAX) == ["granted", "released"] * EVENT_PAGE_MAX
 
 
+@pytest.mark.slow
 def test_a_watch_works_without_the_feed(client: lessor.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """If it believed that it had a feed, this watch would poll only after an hour."""
     monkeypatch.setattr("lessor.client.shared.feed.for_role", lambda *_: f"tcp://127.0.0.1:{free_port()}")
@@ -267,6 +268,7 @@ def test_a_watch_works_without_the_feed(client: lessor.Client, monkeypatch: pyte
         assert kinds(watch, 2) == ["granted", "released"]
 
 
+@pytest.mark.slow
 def test_events_arrive_by_the_feed_not_by_polling(client: lessor.Client) -> None:
     """This watch would poll only after an hour."""
     with client.watch("x") as watch:
@@ -344,6 +346,7 @@ def test_a_watch_closed_before_its_start_yields_nothing(client: lessor.Client) -
     assert list(seen) == []
 
 
+@pytest.mark.slow
 @needs_linux("/proc")
 def test_the_watches_of_a_client_share_its_threads(client: lessor.Client) -> None:
     """P10."""
@@ -397,6 +400,7 @@ def test_watching_from_a_huge_revision_does_not_stop_the_node(client: lessor.Cli
     assert node.failure is None
 
 
+@pytest.mark.slow
 def test_events_survive_a_restart_of_the_node(tmp_path: Path) -> None:
     port = free_port()
     with running_node(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
@@ -410,6 +414,7 @@ def test_events_survive_a_restart_of_the_node(tmp_path: Path) -> None:
             assert kinds(watch, 2) == ["granted", "released"]
 
 
+@pytest.mark.slow
 def test_discarded_events_are_reported_as_missed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also after a restart."""
     monkeypatch.setattr(limits, "EVENTS_RETAINED", 4)
@@ -427,6 +432,7 @@ def test_discarded_events_are_reported_as_missed(tmp_path: Path, monkeypatch: py
             assert kinds(watch, 3) == ["released", "granted", "released"]
 
 
+@pytest.mark.slow
 def test_a_watch_resumes_from_the_archive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Only old renewals are left out, and they are no gap."""
     port = free_port()
@@ -477,6 +483,7 @@ async def until_started(watch: Any) -> None:
 # --- the asyncio client ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_cancelling_a_read_loses_no_event(run: Callable[[Body], None]) -> None:
     async def body(client: lessor.aio.Client) -> None:
         async with client.watch("x") as watch:
@@ -514,6 +521,7 @@ def test_an_asyncio_watch_ends_when_it_or_its_client_is_closed(run: Callable[[Bo
     run(body)
 
 
+@pytest.mark.slow
 def test_cancelling_reads_at_any_moment_loses_no_event(run: Callable[[Body], None]) -> None:
     async def body(client: lessor.aio.Client) -> None:
         since = await client.revision()

@@ -46,6 +46,7 @@ def queue(client, background):
     waiting.result(60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_old", [False, True])
 @scenario
 async def test_a_search_and_an_overview_span_pages(api, queue, monkeypatch, is_old):
@@ -112,6 +113,7 @@ async def test_unblocking_ends_a_lock_delay_once(api):
     assert api.observer.try_acquire("x")
 
 
+@pytest.mark.slow
 @scenario
 async def test_a_description_includes_the_claims_beyond_its_first_page(api, monkeypatch):
     tokens = [api.observer.acquire(("x", child)).token for child in "abc"]

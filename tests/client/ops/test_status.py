@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from unittest.mock import Mock, patch
 
+import pytest
 import zmq
 
 import lessor
@@ -62,6 +63,7 @@ def test_an_unreachable_node_is_reported_before_the_timeout() -> None:
     assert found.nodes == (NodeStatus("tcp://127.0.0.1:9", None, "cannot be reached"),)
 
 
+@pytest.mark.slow
 def test_an_unresponsive_node_costs_one_timeout_and_hides_no_other_node() -> None:
     with socket.create_server(("127.0.0.1", 0)) as unresponsive, lessor.embedded() as node:
         endpoint = f"tcp://127.0.0.1:{unresponsive.getsockname()[1]}"
@@ -104,6 +106,7 @@ def test_a_shared_address_is_redialed_until_the_wanted_node_responds() -> None:
         assert [query.close.called for query in queries] == [True, True, False]
 
 
+@pytest.mark.slow
 def test_an_endpoint_given_twice_is_listed_twice() -> None:
     with lessor.embedded() as node:
         found = query_status([node.endpoints, node.endpoints], timeout=60)

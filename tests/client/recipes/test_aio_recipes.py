@@ -54,6 +54,7 @@ def test_semaphores_and_reentrant_locks_belong_to_a_task(run: Callable[[Body], N
     run(body)
 
 
+@pytest.mark.slow
 def test_semaphore_leases_take_max_hold_and_on_lost(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
         pool, lost = client.semaphore("s", 2), asyncio.Event()
@@ -150,6 +151,7 @@ def test_a_stable_leadership_body_is_cancelled_when_another_candidate_leads(
     run(body)
 
 
+@pytest.mark.slow
 def test_a_stable_leadership_can_be_entered_again_and_ends_when_its_watch_fails(
     run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -219,6 +221,7 @@ def test_barriers_open_for_all_parties_except_cancelled_ones(run: Callable[[Body
     run(body)
 
 
+@pytest.mark.slow
 def test_two_parties_giving_up_at_a_barrier_both_time_out(
     run: Callable[[Body], None], node: Embedded, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -290,6 +293,7 @@ def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_res
     run(body)
 
 
+@pytest.mark.slow
 def test_a_barrier_times_out_while_its_name_or_gate_is_held(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
         for part in ((), ("gate",)):
@@ -333,6 +337,7 @@ def test_a_party_lists_its_members(run: Callable[[Body], None]) -> None:
     run(body)
 
 
+@pytest.mark.slow
 def test_workers_share_tasks_and_leave_nothing_when_cancelled(run: Callable[[Body], None], node: Embedded) -> None:
     async def body(client: Client) -> None:
         jobs = [f"job-{number}" for number in range(10)]

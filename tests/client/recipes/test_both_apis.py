@@ -120,6 +120,7 @@ async def test_workers_do_not_return_a_task_that_was_lost_while_other_requests_w
         assert (lease.held, lease is lost[0]) == (True, False)
 
 
+@pytest.mark.slow
 @scenario
 async def test_workers_find_a_free_task_whose_event_they_missed(api, monkeypatch):
     lease = api.observer.acquire("task")
@@ -153,6 +154,7 @@ async def test_a_waiter_sees_a_gate_open_right_after_it_found_it_shut(api, monke
     assert await call(gate.wait, 60)
 
 
+@pytest.mark.slow
 @scenario
 async def test_a_group_must_be_created_before_any_use(api):
     group = api.client.group("g")
@@ -177,6 +179,7 @@ async def test_a_member_keeps_its_name_and_its_group(api):
         assert await advance(api, changes) == []
 
 
+@pytest.mark.slow
 @scenario
 async def test_a_lock_on_a_group_is_not_mistaken_for_a_member(api):
     group = api.client.group("g")
@@ -270,6 +273,7 @@ async def test_neither_an_outage_nor_a_new_value_is_a_change_of_leader(api):
     assert not scope.changed.is_set()
 
 
+@pytest.mark.slow
 @scenario
 async def test_check_raises_after_a_change_of_leader(api):
     leadership, scope = api.observer.election("e").campaign(), api.client.stable_leadership("e")
@@ -425,6 +429,7 @@ async def test_an_interrupted_release_still_frees_the_lock(api, monkeypatch, kin
     await api.until(lambda: not api.is_taken())
 
 
+@pytest.mark.slow
 @scenario
 async def test_acquiring_again_after_a_loss_forgets_the_lost_lease(api):
     lock = api.client.lock("x")
@@ -438,6 +443,7 @@ async def test_acquiring_again_after_a_loss_forgets_the_lost_lease(api):
         await call(lock.release)
 
 
+@pytest.mark.slow
 @scenario
 async def test_a_semaphore_never_guesses_how_many_units_of_others_to_release(api):
     pool = api.client.semaphore("x", 3)

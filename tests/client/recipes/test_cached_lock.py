@@ -40,6 +40,7 @@ def count_turns(client: lessor.Client | Client) -> int:
     return sum(len(cache._turns) for cache in client._connection.protocol.lease_caches.values())
 
 
+@pytest.mark.slow
 def test_consecutive_blocks_share_a_token_and_the_name_stays_held(one: lessor.Client, other: lessor.Client) -> None:
     token = token_of(one.cached_lock("x", **KEEP))
     gc.collect()
@@ -85,6 +86,7 @@ def test_threads_take_turns_in_order_of_arrival(one: lessor.Client, background: 
     assert order == [0, 1, 2, 3, 4, 5]
 
 
+@pytest.mark.slow
 def test_a_timeout_covers_local_and_remote_holders(
     one: lessor.Client, other: lessor.Client, background: Background
 ) -> None:
@@ -160,6 +162,7 @@ def test_a_grant_near_its_deadline_is_extended_before_the_block(
         assert tokens == [lease.token]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("spoil", [lambda lease: lease.release(wait=False), lambda lease: lease.share()])
 def test_a_released_or_downgraded_lease_is_not_reused(one: lessor.Client, spoil: Callable[[Any], object]) -> None:
     lock = one.cached_lock("x", **KEEP)
@@ -168,6 +171,7 @@ def test_a_released_or_downgraded_lease_is_not_reused(one: lessor.Client, spoil:
     assert token_of(lock) > lease.token
 
 
+@pytest.mark.slow
 def test_closing_the_client_releases_the_lease_and_fails_local_waiters(
     one: lessor.Client, other: lessor.Client, background: Background
 ) -> None:
@@ -182,6 +186,7 @@ def test_closing_the_client_releases_the_lease_and_fails_local_waiters(
         token_of(lock)
 
 
+@pytest.mark.slow
 def test_deadlock_detection_ignores_the_lease(make: Callable[..., lessor.Client], background: Background) -> None:
     one, other = make(detect_deadlocks=True), make(detect_deadlocks=True)
     with one.cached_lock("x", **KEEP) as lease:
@@ -312,6 +317,7 @@ def test_a_task_cancelled_at_any_step_passes_its_turn_on(node: Embedded) -> None
     run_with_client(node, "cached cancellation", body)
 
 
+@pytest.mark.slow
 def test_a_task_that_never_yields_still_lets_a_waiter_in(node: Embedded, background: Background) -> None:
     """The event loop cannot receive the notice, so only the tenure ends the lease."""
 

@@ -29,6 +29,7 @@ def test_a_group_exists_before_and_after_its_members(one: lessor.Client, other: 
         group.members()
 
 
+@pytest.mark.slow
 def test_a_member_name_is_unique_in_its_group(one: lessor.Client, other: lessor.Client) -> None:
     group, same = one.group("web"), other.group("web")
     group.create()
@@ -41,6 +42,7 @@ def test_a_member_name_is_unique_in_its_group(one: lessor.Client, other: lessor.
     group.delete()
 
 
+@pytest.mark.slow
 def test_an_observer_sees_members_join_and_leave(one: lessor.Client, other: lessor.Client) -> None:
     group = one.group("web")
     group.create()

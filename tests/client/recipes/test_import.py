@@ -3,7 +3,10 @@
 import subprocess
 import sys
 
+import pytest
 
+
+@pytest.mark.slow
 def test_recipes_are_imported_on_first_use() -> None:
     code = "import sys, lessor; print('lessor.recipes' in sys.modules, lessor.recipes.job_lease.__name__)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
@@ -16,6 +19,7 @@ def test_a_plain_lock_loads_no_recipe_and_nothing_of_a_node() -> None:
     assert [name for name in done.stdout.split() if "recipes" in name or "ingress" in name] == []
 
 
+@pytest.mark.slow
 def test_the_asyncio_recipes_can_be_imported_as_a_module() -> None:
     code = "from lessor.recipes.aio import singleton; import lessor.recipes.aio; print(singleton.__module__)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)

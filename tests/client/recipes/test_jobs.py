@@ -52,6 +52,7 @@ def test_min_hold_prevents_a_second_run_by_a_host_with_a_late_clock(one: lessor.
     assert one.singleton("job", min_hold=3600)(lambda: 2)() is SKIPPED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("api", ["blocking", "asyncio"])
 def test_a_skipped_job_logs_who_holds_it_and_since_when(
     api: str, one: lessor.Client, node: Embedded, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
@@ -97,6 +98,7 @@ def test_a_singleton_needs_a_name(one: lessor.Client) -> None:
         one.singleton(())
 
 
+@pytest.mark.slow
 def test_a_job_runs_again_after_min_hold(one: lessor.Client, other: lessor.Client) -> None:
     job = one.singleton("job", min_hold=0.5)(lambda: 1)
     began = time.monotonic()
@@ -105,6 +107,7 @@ def test_a_job_runs_again_after_min_hold(one: lessor.Client, other: lessor.Clien
     assert time.monotonic() - began >= 0.5
 
 
+@pytest.mark.slow
 def test_a_job_that_fails_or_loses_its_lease_raises(one: lessor.Client, other: lessor.Client) -> None:
     @one.singleton("job")
     def fail() -> None:

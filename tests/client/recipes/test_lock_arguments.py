@@ -26,6 +26,7 @@ def test_acquire_without_blocking(one, other, create):
     assert second.release()
 
 
+@pytest.mark.slow
 @each_recipe
 def test_acquire_without_blocking_in_asyncio(node, one, create):
     async def main():
@@ -42,11 +43,13 @@ def test_a_lock_is_reentered_without_blocking(one):
     assert (lock.release(), lock.release()) == (False, True)
 
 
+@pytest.mark.slow
 def test_max_hold_ends_the_lease_of_a_job(one):
     with pytest.raises(lessor.LeaseLost):
         one.singleton("job", max_hold=0.5, timeout=None)(lambda: job_lease().lost.wait(60))()
 
 
+@pytest.mark.slow
 def test_a_job_can_have_a_keeper(one):
     assert one.singleton("job", keeper="process")(lambda: job_lease()._keeper is not None)()
 

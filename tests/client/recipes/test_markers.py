@@ -51,6 +51,7 @@ def test_the_run_after_an_outage_starts_once(service: Cluster, client: lessor.Cl
     assert (run(client), run(client)) == (True, False)
 
 
+@pytest.mark.slow
 def test_an_asyncio_run_after_an_outage_starts(service: Cluster, wall: WallClock) -> None:
     async def main() -> None:
         async with lessor.aio.connect(service.endpoints) as client:
@@ -67,6 +68,7 @@ def test_an_asyncio_run_after_an_outage_starts(service: Cluster, wall: WallClock
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_one_wrong_clock_does_not_repeat_the_job(service: Cluster, client: lessor.Client) -> None:
     """The first host's clock is decades behind."""
     client.acquire("job.started", HOUR, data=b"started_ms=1", detached=True, auto_renew=False)
@@ -74,6 +76,7 @@ def test_one_wrong_clock_does_not_repeat_the_job(service: Cluster, client: lesso
     assert not run(client)
 
 
+@pytest.mark.slow
 def test_a_jump_of_the_clusters_clock_does_not_repeat_the_job(
     service: Cluster, client: lessor.Client, wall: WallClock
 ) -> None:
@@ -85,6 +88,7 @@ def test_a_jump_of_the_clusters_clock_does_not_repeat_the_job(
     assert not run(client)
 
 
+@pytest.mark.slow
 def test_without_an_election_a_jump_of_all_clocks_does_not_repeat_the_job(
     client: lessor.Client, wall: WallClock
 ) -> None:
@@ -93,6 +97,7 @@ def test_without_an_election_a_jump_of_all_clocks_does_not_repeat_the_job(
     assert not run(client)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("same_host", [True, False])
 def test_a_frozen_node_does_not_extend_the_hold(client, wall, monkeypatch, same_host) -> None:
     """A node that thaws is still the leader, so there is no election."""
@@ -105,6 +110,7 @@ def test_a_frozen_node_does_not_extend_the_hold(client, wall, monkeypatch, same_
     assert (run(client), run(client)) == (True, False)
 
 
+@pytest.mark.slow
 def test_an_outage_does_not_extend_the_hold_for_a_run_that_is_waiting(service, client, wall, monkeypatch) -> None:
     wait_free = client.wait_free
 
@@ -121,6 +127,7 @@ def test_an_outage_does_not_extend_the_hold_for_a_run_that_is_waiting(service, c
     assert wall.seconds
 
 
+@pytest.mark.slow
 def test_a_pinned_or_extended_marker_stays(service: Cluster, client: lessor.Client, wall: WallClock) -> None:
     assert run(client)
     wall.seconds = HOUR + 1

@@ -22,6 +22,8 @@ from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
 from lessor.recipes import SKIPPED, singleton
 
+from ...support.tiers import mostly_slow
+
 HOUR_MS = 3_600_000
 
 
@@ -58,6 +60,7 @@ def test_unaligned_schedulers_run_once_in_each_period(client, wall):
     assert client.leases() == []
 
 
+@pytest.mark.slow
 def test_a_call_whose_period_has_run_leaves_the_lock_to_hosts_in_the_next_period(client, endpoints, monkeypatch):
     monkeypatch.setattr(markers, "time", time)
     command = [sys.executable, "-m", "lessor", "lock", "job", "--every", "365d", "--endpoints", endpoints]
@@ -104,6 +107,7 @@ def test_a_long_run_excludes_the_next_without_using_up_its_period(client):
     assert run(client)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("long_grace_periods")
 def test_a_call_waits_neither_for_its_periods_run_nor_beyond_its_period(client, wall):
     assert run(client)
@@ -183,15 +187,17 @@ def has_started(request, client, endpoints, monkeypatch):
 
 @pytest.mark.parametrize(
     ("early_ms", "age_s", "stall_ms", "waits"),
-    [
-        (300, 3599, 0, [0.3]),
-        (5000, 1801, 0, [5]),
-        (300, 3599, 400, [0]),
-        (5001, 3594, 0, []),
-        (300, 1800, 0, []),
-        (60_000, 3599, 59_000, []),
-        (300, 1801, 2000, []),
-    ],
+    mostly_slow(
+        [
+            (300, 3599, 0, [0.3]),
+            (5000, 1801, 0, [5]),
+            (300, 3599, 400, [0]),
+            (5001, 3594, 0, []),
+            (300, 1800, 0, []),
+            (60_000, 3599, 59_000, []),
+            (300, 1801, 2000, []),
+        ]
+    ),
 )
 def test_only_an_early_call_waits_for_the_next_period(
     client, wall, monkeypatch, has_started, early_ms, age_s, stall_ms, waits

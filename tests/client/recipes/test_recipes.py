@@ -42,6 +42,7 @@ def test_a_semaphore_admits_up_to_its_limit(one: lessor.Client, other: lessor.Cl
         ours.release()
 
 
+@pytest.mark.slow
 def test_semaphore_leases_take_max_hold_and_on_lost(one: lessor.Client) -> None:
     pool, lost = one.semaphore("s", 2), threading.Event()
     for acquire in (pool.acquire, pool.try_acquire):
@@ -132,6 +133,7 @@ def test_a_lost_reentrant_lock_cannot_be_entered_again(one: lessor.Client, other
 # --- elections -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_candidates_lead_in_turn_and_observers_see_each_leader(
     one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"]
 ) -> None:
@@ -177,6 +179,7 @@ def test_closing_an_observation_ends_its_reader(one: lessor.Client, background: 
     assert rest.result(SOON_S) == []
 
 
+@pytest.mark.slow
 def test_a_stable_leadership_ends_when_the_leader_changes(one: lessor.Client, other: lessor.Client) -> None:
     """Juju's WithStableLeadership."""
     leading = one.election("e").campaign()
@@ -240,6 +243,7 @@ def test_leaderships_and_observers_survive_the_death_of_the_leading_node() -> No
 # --- barriers and parties --------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_barrier_opens_when_all_have_come_and_can_be_reused(
     make: Callable[..., lessor.Client], background: Callable[..., "Future[Any]"]
 ) -> None:
@@ -271,6 +275,7 @@ def test_a_barrier_keeps_fast_parties_in_the_same_round(
         one.result(SOON_S)
 
 
+@pytest.mark.slow
 def test_a_party_that_gave_up_at_a_barrier_does_not_count(
     one: lessor.Client,
     other: lessor.Client,
@@ -286,6 +291,7 @@ def test_a_party_that_gave_up_at_a_barrier_does_not_count(
     assert early.result(SOON_S) == 0
 
 
+@pytest.mark.slow
 def test_two_parties_giving_up_at_a_barrier_both_time_out(
     one: lessor.Client,
     other: lessor.Client,
@@ -326,6 +332,7 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
     assert isinstance(outcomes[0].exception(SOON_S), AcquireTimeout)
 
 
+@pytest.mark.slow
 def test_a_party_that_lost_its_position_is_not_let_through_when_the_round_is_erased(
     one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -371,6 +378,7 @@ def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_res
     assert (other.leases(), other.registers()) == ([], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", [(), ("gate",)])
 def test_a_barrier_times_out_while_its_name_or_gate_is_held(
     one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"], part: tuple[str, ...]
@@ -380,6 +388,7 @@ def test_a_barrier_times_out_while_its_name_or_gate_is_held(
         until(lambda: [view.path for view in other.leases()] == [("b", *part)], "it has left")
 
 
+@pytest.mark.slow
 def test_a_barrier_times_out_when_its_gate_is_taken_during_the_wait(
     one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"]
 ) -> None:
@@ -397,6 +406,7 @@ def test_a_barrier_times_out_when_its_gate_is_taken_during_the_wait(
     assert any(gives_up(timeout) for timeout in escalating_timeouts(2.0))
 
 
+@pytest.mark.slow
 def test_a_double_barrier_holds_everybody_until_all_have_finished(
     one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"]
 ) -> None:
@@ -421,6 +431,7 @@ def test_a_barrier_refuses_an_invalid_number_of_parties(one: lessor.Client, part
         one.barrier("b", parties)
 
 
+@pytest.mark.slow
 def test_a_party_lists_its_members_in_order_of_joining(one: lessor.Client, other: lessor.Client) -> None:
     ours, theirs = one.party("p"), other.party("p")
     with ours.observe() as seen:
@@ -441,6 +452,7 @@ def test_a_party_lists_its_members_in_order_of_joining(one: lessor.Client, other
 JOBS = [f"job-{number}" for number in range(10)]
 
 
+@pytest.mark.slow
 def test_workers_share_tasks_by_capacity_and_take_over_freed_ones(make: Callable[..., lessor.Client]) -> None:
     """As in YDB's example: three workers of capacity 4 share ten tasks, each task with one worker."""
     shares = [make().workers(JOBS, 4) for _ in range(3)]
@@ -459,6 +471,7 @@ def test_workers_share_tasks_by_capacity_and_take_over_freed_ones(make: Callable
         worker.close()
 
 
+@pytest.mark.slow
 def test_a_worker_takes_another_task_when_one_is_done_or_lost(one: lessor.Client, other: lessor.Client) -> None:
     with one.workers(["a", "b", "c"], 2) as worker:
         first, second = next(worker), next(worker)
@@ -506,6 +519,7 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
     until(lambda: other.leases() == [], "all are released")
 
 
+@pytest.mark.slow
 def test_an_interrupted_worker_releases_a_grant_that_it_has_not_recorded(
     one: lessor.Client, other: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -521,6 +535,7 @@ def test_an_interrupted_worker_releases_a_grant_that_it_has_not_recorded(
     until(lambda: other.leases() == [], "all are released")
 
 
+@pytest.mark.slow
 def test_two_workers_competing_for_the_same_tasks_get_all_of_them(
     make: Callable[..., lessor.Client], background: Callable[..., "Future[Any]"]
 ) -> None:

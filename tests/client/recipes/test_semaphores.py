@@ -60,6 +60,7 @@ def test_all_free_units_are_taken_in_one_step(one: lessor.Client) -> None:
         one.semaphore("u").try_acquire_free()
 
 
+@pytest.mark.slow
 def test_any_thread_may_release_and_each_release_frees_one_lease(
     one: lessor.Client, background: Callable[..., "Future[Any]"]
 ) -> None:

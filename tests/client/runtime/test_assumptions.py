@@ -167,6 +167,7 @@ def test_only_one_module_inspects_frames() -> None:
     assert found == ["with_statement.py"]
 
 
+@pytest.mark.slow
 def test_the_list_of_assumptions_names_existing_tests() -> None:
     sources = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests").rglob("test_*.py"))
     names = re.findall(r"`(test_\w+)`", __doc__)

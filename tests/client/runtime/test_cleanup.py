@@ -50,6 +50,7 @@ def run_with_normal_exit(program: str, *arguments: str) -> str:
 # --- garbage collection ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_collected_client_releases_its_leases(node: Embedded, observer: lessor.Client) -> None:
     client = lessor.connect(node.endpoints, observer.namespace, session_timeout=600)
     lease = client.acquire("x", ttl=600)
@@ -70,6 +71,7 @@ def test_a_collected_client_releases_its_leases(node: Embedded, observer: lessor
     until(is_freed, "nothing keeps the engine")
 
 
+@pytest.mark.slow
 def test_an_acquire_and_its_release_leave_nothing_to_the_garbage_collector(observer: lessor.Client) -> None:
     def count_acquires() -> int:
         return sum(type(item) is Acquire for item in gc.get_objects())
@@ -96,6 +98,7 @@ def test_a_lease_with_a_callback_does_not_keep_its_client_alive(node: Embedded, 
     until(lambda: observer.describe("x") == [], "it is released")
 
 
+@pytest.mark.slow
 def test_an_asyncio_client_collected_after_its_loop_releases_its_leases(
     node: Embedded, observer: lessor.Client
 ) -> None:
@@ -110,6 +113,7 @@ def test_an_asyncio_client_collected_after_its_loop_releases_its_leases(
     until(lambda: observer.describe("x") == [], "it is released")
 
 
+@pytest.mark.slow
 def test_an_asyncio_client_collected_in_a_running_loop_releases_its_leases(
     node: Embedded, observer: lessor.Client
 ) -> None:
@@ -127,6 +131,7 @@ def test_an_asyncio_client_collected_in_a_running_loop_releases_its_leases(
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_collecting_the_client_wakes_a_task_waiting_for_the_end_of_a_lease(
     node: Embedded, observer: lessor.Client
 ) -> None:

@@ -60,6 +60,7 @@ def test_the_end_of_a_loop_leaves_nothing_held(client, explicit, kind, in_flight
     until(lambda: not default_sessions(client), "the default client is closed")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("threads", [False, True])
 def test_loops_that_are_never_closed_do_not_accumulate_clients(client, threads):
     with ExitStack() as stack:
@@ -73,6 +74,7 @@ def test_loops_that_are_never_closed_do_not_accumulate_clients(client, threads):
         until(lambda: default_sessions(client) == 1, "only the last client remains")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ended", [False, True])
 def test_a_lease_that_the_program_keeps_outlives_its_loop(client, ended):
     lock = lessor.aio.lock("kept", ttl=600)
@@ -86,6 +88,7 @@ def test_a_lease_that_the_program_keeps_outlives_its_loop(client, ended):
     assert client.leases() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["default", "lock"])
 def test_a_waiter_in_a_closed_loop_is_withdrawn(client, explicit, kind):
     async def start_waiting():

@@ -175,6 +175,7 @@ def test_workers_that_are_collected_leave_no_task(client: lessor.Client) -> None
     until(lambda: client.leases() == [], "all is released")
 
 
+@pytest.mark.slow
 def test_workers_of_an_asyncio_client_that_are_collected_leave_no_task(node: Embedded) -> None:
     async def begin(client: lessor.aio.Client) -> None:
         forgotten = Forgotten()
@@ -230,6 +231,7 @@ LOCKS: dict[str, Callable[[lessor.Client], Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", LOCKS)
 def test_a_lock_that_was_entered_by_hand_stays_held_without_its_object(client: lessor.Client, kind: str) -> None:
     lease = LOCKS[kind](client).__enter__()
@@ -239,6 +241,7 @@ def test_a_lock_that_was_entered_by_hand_stays_held_without_its_object(client: l
     assert lease.release()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [*LOCKS, "lease"])
 def test_only_a_release_by_the_collector_is_logged(
     client: lessor.Client, kind: str, caplog: pytest.LogCaptureFixture
@@ -252,6 +255,7 @@ def test_only_a_release_by_the_collector_is_logged(
     until(lambda: not client.leases() and "'x' because its block was garbage collected" in caplog.text, "it is logged")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_collected_client_names_the_leases_that_it_releases(node, client, caplog, is_async):
     async def hold(name, **options):

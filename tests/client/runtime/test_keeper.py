@@ -138,6 +138,7 @@ def test_a_dead_keeper_is_reaped_and_logged_and_the_parent_renews(
     assert any(is_notified_and_survives(ttl) for ttl in escalating_timeouts(1.0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["subprocess.Popen", "lessor.client.runtime.keeper._shared_file"])
 def test_a_keeper_that_cannot_start_leaves_no_lease_behind(
     node: Embedded, observer: lessor.Client, monkeypatch: pytest.MonkeyPatch, where: str
@@ -172,6 +173,7 @@ def keeper_gate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return gate
 
 
+@pytest.mark.slow
 def test_acquire_returns_only_once_the_keeper_renews(node: Embedded, keeper_gate: Path) -> None:
     """P4: work that holds the GIL begins at once, however slowly Python starts. The loop goes on meanwhile."""
 

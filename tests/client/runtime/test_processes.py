@@ -50,6 +50,7 @@ def run(program: str, observer: lessor.Client, tmp_path: Path) -> str:
 # --- multiprocessing -------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", mostly_slow(["fork", "spawn", "forkserver"]))
 def test_a_multiprocessing_job_releases_its_leases_at_its_end(
     observer: lessor.Client, tmp_path: Path, method: str
@@ -148,6 +149,7 @@ def test_a_thread_can_connect_after_the_main_thread_has_ended(observer: lessor.C
     assert observer.leases() == []
 
 
+@pytest.mark.slow
 def test_exit_handlers_can_still_use_the_client(observer: lessor.Client, tmp_path: Path) -> None:
     program = """
         import atexit, os, lessor

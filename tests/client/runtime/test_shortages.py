@@ -43,6 +43,7 @@ class Shortage:
         return self._open(*arguments, **options)
 
 
+@pytest.mark.slow
 def test_the_first_request_waits_for_free_descriptors(monkeypatch: pytest.MonkeyPatch) -> None:
     shortage = Shortage(monkeypatch)
     with running_node() as node, lessor.connect(node.endpoints) as client:
@@ -52,6 +53,7 @@ def test_the_first_request_waits_for_free_descriptors(monkeypatch: pytest.Monkey
         assert shortage.left == 0
 
 
+@pytest.mark.slow
 def test_a_timeout_for_lack_of_descriptors_names_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     shortage = Shortage(monkeypatch)
     with running_node() as node, lessor.connect(node.endpoints, request_timeout=0.5) as client:
@@ -62,6 +64,7 @@ def test_a_timeout_for_lack_of_descriptors_names_the_reason(monkeypatch: pytest.
         shortage.left = 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("again", [False, True])
 def test_a_client_whose_thread_cannot_start_works_later_and_closes_quietly(
     monkeypatch: pytest.MonkeyPatch, *, again: bool
@@ -93,6 +96,7 @@ def let_fail(monkeypatch: pytest.MonkeyPatch, protocol: Protocol, error: type[Ba
     monkeypatch.setattr(protocol, "receive", mock.Mock(side_effect=error))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [MemoryError, Panic])
 def test_an_out_of_memory_failure_reaches_all_callers_once_memory_is_available(
     client: lessor.Client, monkeypatch: pytest.MonkeyPatch, error: type[BaseException]
@@ -146,6 +150,7 @@ def test_an_asyncio_client_closes_without_a_thread(
     asyncio.run(body())
 
 
+@pytest.mark.slow
 def test_an_asyncio_client_that_fails_without_a_thread_notifies_all_callers(
     node: Embedded,
     monkeypatch: pytest.MonkeyPatch,

@@ -81,6 +81,7 @@ def package(request, tmp_path_factory):
     return "lessor" if request.param == CURRENT else import_release(request.param, tmp_path_factory.mktemp("release"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", mostly_slow(PATHS))
 def test_an_application_recovers_from_an_overload_and_keeps_its_order(package, names, monkeypatch):  # P7
     import_module(f"{package}.client.sansio.protocol")
@@ -130,7 +131,8 @@ def test_callers_that_time_out_do_not_waste_a_request_quota(names):
     assert any("quota of 20 requests per second" in str(error) for error in app.errors)
 
 
-@pytest.mark.parametrize("names", ["flat names", "paths"])
+@pytest.mark.slow
+@pytest.mark.parametrize("names", mostly_slow(["flat names", "paths"]))
 def test_slow_disks_delay_calls_but_refuse_none(package, names):
     app = Application(package, names)
     world = app.world

@@ -115,6 +115,7 @@ def test_abandoned_claims_do_not_outlive_their_session(version):
     assert world.service.kinds.count("granted") == 2
 
 
+@pytest.mark.slow
 @OUTAGES
 @pytest.mark.parametrize("has_session", mostly_slow([False, True]))
 @pytest.mark.parametrize(

@@ -527,6 +527,7 @@ def test_renewing_a_lost_lease_returns_not_held() -> None:
     assert outcome.lease.state is LeaseState.LOST
 
 
+@pytest.mark.slow
 def test_a_lease_without_a_ttl_is_kept_by_its_session_and_cannot_be_renewed() -> None:
     world = World()
     client = world.client(session_timeout_ms=900)

@@ -66,6 +66,7 @@ def test_a_long_default_ttl_of_the_namespace_counts_too() -> None:
     assert not queue.outlives_session()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("exits", [False, True])
 def test_a_grant_to_a_waiter_that_gave_up_in_an_outage_ends_with_its_session(*, exits: bool) -> None:
     queue = Queue(timeout_ms=3_000)

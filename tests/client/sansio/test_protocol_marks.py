@@ -96,6 +96,7 @@ def test_a_mark_that_times_out_while_the_client_closes_is_sent_again():  # P15
     assert count_marks(world) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("claim", [once("a"), once("a", wait_ms=9_000, ttl_ms=60_000), mark("a"), permit("a", limit=1)])
 def test_an_older_cluster_says_so(claim):
     world = World(version=versions.MARKS - 1)

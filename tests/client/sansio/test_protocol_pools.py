@@ -93,6 +93,7 @@ def test_a_long_grant_is_confirmed_before_it_is_returned():  # P4
     assert world.claims(b"pool")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("version", "size"), [(OLD, 200), (NEW, 200), (NEW, limits.POOL_NAMES_MAX + 1)])
 @pytest.mark.parametrize("wait_ms", [0, 1])
 def test_no_timeout_is_too_short_to_find_the_last_free_name(version, size, wait_ms):

@@ -143,6 +143,7 @@ def test_a_holder_from_before_the_cluster_had_an_identity_learns_of_a_break_at_o
     assert len(holder.held_leases()) == count - 1
 
 
+@pytest.mark.slow
 def test_leases_that_outlive_their_session_while_they_are_being_polled_stay_held() -> None:  # P4
     world = World()
     client = world.client(session_timeout_ms=500)
@@ -213,6 +214,7 @@ def test_a_node_that_forgot_the_announcement_gets_it_again_and_no_lease_is_lost(
     assert client.held_leases() == [lease.lease]
 
 
+@pytest.mark.slow
 def test_the_announcement_goes_with_the_first_packet_and_then_rarely() -> None:
     world = World()
     client = world.client()
@@ -226,6 +228,7 @@ def test_the_announcement_goes_with_the_first_packet_and_then_rarely() -> None:
     assert before + 10 < len(announcements(world)) < packets / 10
 
 
+@pytest.mark.slow
 def test_a_node_of_the_first_release_gets_the_announcement_once_per_connection() -> None:
     world = World()
     world.service.state.header.cluster = 0

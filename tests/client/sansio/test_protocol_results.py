@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from lessor.client.errors import ClusterTooOld
 from lessor.client.shared.completion import Completion
 from lessor.client.shared.stored_results import encode_result, fetch_result
@@ -49,6 +51,7 @@ def test_fetching_results_does_not_starve_a_renewal():
     assert ({outcome.value.data for outcome in fetches}, held.loss) == ({encode_result(LARGEST)}, None)
 
 
+@pytest.mark.slow
 def test_no_lease_expires_while_results_wait_to_be_sent():
     world = World()
     client = world.client()

@@ -301,6 +301,7 @@ def test_requests_wait_for_the_new_session() -> None:
 # --- outcomes across an expired session (P9) -------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_timeout_is_indefinite_when_its_grant_was_lost_with_the_session() -> None:
     world = World()
     client = world.client(session_timeout_ms=SESSION_MS)

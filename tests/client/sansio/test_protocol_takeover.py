@@ -58,6 +58,7 @@ def test_a_takeover_during_a_disconnection_is_noticed_on_reconnecting() -> None:
     assert lease.loss is Loss.TAKEN_OVER
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("with_session", [False, True])
 def test_the_successor_remains_the_holder_after_its_own_session_ends(*, with_session: bool) -> None:
     world = World()

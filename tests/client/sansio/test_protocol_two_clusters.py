@@ -188,6 +188,7 @@ def test_an_endpoint_that_does_not_respond_delays_only_the_first_request(connect
     assert list(network.sockets) == [A]
 
 
+@pytest.mark.slow
 def test_each_endpoint_is_probed_once_and_only_the_leader_stays_connected() -> None:
     one = cluster(7, 1)
     network = Network(a=one, b=one, c=one)
@@ -205,6 +206,7 @@ def test_a_late_response_stops_later_requests() -> None:
     assert is_conflict(network.acquire("y"), A, C)
 
 
+@pytest.mark.slow
 def test_a_lease_outlives_a_leader_that_comes_back_as_another_cluster() -> None:
     ours, other = cluster(7, 1), cluster(8, 1)
     network = Network(a=ours, b=ours, c=ours)
@@ -224,6 +226,7 @@ def test_a_lease_outlives_a_leader_that_comes_back_as_another_cluster() -> None:
     assert (ours.state.held, A in network.sockets, C in network.sockets) == (1, True, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stopped", "left"), [(A, 1), (C, 0)])
 def test_the_client_continues_with_the_remaining_cluster(stopped: str, left: int) -> None:
     clusters = cluster(7, 1), cluster(8, 3)

@@ -45,6 +45,7 @@ def test_claims_are_given_up_faster_than_they_can_be_withdrawn(client):
     assert not world.leftovers()
 
 
+@pytest.mark.slow
 def test_a_write_that_keeps_being_refused_holds_back_later_work_but_no_renewal(client):
     world = client.world
     stuck = keep_refusing(client, Pin("default", ("x",), "operator"))
@@ -56,6 +57,7 @@ def test_a_write_that_keeps_being_refused_holds_back_later_work_but_no_renewal(c
     assert all(client.holds(call.lease) for call in calls)
 
 
+@pytest.mark.slow
 def test_a_slow_query_holds_back_nothing(client):
     query = keep_refusing(client, Describe("default", ("x",)))
     client.world.finish(*[client.acquire(f"n{number}", 0) for number in range(200)])
@@ -63,6 +65,7 @@ def test_a_slow_query_holds_back_nothing(client):
     assert_nothing_was_refused(client)
 
 
+@pytest.mark.slow
 def test_releases_leave_room_for_renewals_and_do_not_hold_back_queries(client):
     world = client.world
     calls = [client.acquire(f"n{number}", 0) for number in range(100)]
