@@ -32,8 +32,9 @@ def test_every_requirement_has_a_pin_that_it_allows(python):
     builders = PYPROJECT["build-system"]["requires"]
     for requirement in parse(PROJECT["dependencies"], builders, *EXTRAS.values(), *GROUPS.values()):
         version = versions.get(canonicalize_name(requirement.name))
-        assert version, f"{requirement} has no pin; run `make constraints`"
-        assert version in requirement.specifier, f"{requirement} is pinned to {version}; run `make constraints`"
+        advice = f"run `make constraints ARGS='-P {requirement.name}'`"
+        assert version, f"{requirement} has no pin; {advice}"
+        assert version in requirement.specifier, f"{requirement} is pinned to {version}; {advice}"
 
 
 def test_the_groups_divide_the_dev_extra():
@@ -60,3 +61,20 @@ def test_pip_installs_the_pinned_versions_if_uv_cannot(tmp_path, uv, pip, instal
     )
     assert done.stdout.split() == installers
     assert done.returncode == status
+
+
+def test_everything_is_installed_again_until_an_interrupted_install_has_finished(tmp_path):
+    (folder := tmp_path / "bin").mkdir()
+    uv, python = tmp_path / "uv", tmp_path / "python"
+    uv.write_text('#!/bin/sh\necho "$*"; [ -z "$INTERRUPT" ] || kill -9 $PPID\n')
+    python.write_text(f"#!/bin/sh\ncp '{uv}' '{folder}'\n")  # as pip would
+    for program in (uv, python):
+        program.chmod(0o755)
+
+    def reinstalls(package, interrupt=""):
+        environment = os.environ | {"CONSTRAINTS": "pins", "PYTHON": str(python), "INTERRUPT": interrupt}
+        command = ["sh", ROOT / "tools" / "install.sh", tmp_path, package]
+        return b"--reinstall" in subprocess.run(command, env=environment, capture_output=True, check=False).stdout
+
+    assert not reinstalls("one", interrupt="1")
+    assert [reinstalls(package) for package in ("other", "one", "one")] == [True, True, False]
