@@ -104,7 +104,6 @@ def test_documented_metrics_match_those_served(ready_node: tuple[Node, Monitor])
     assert served == [line for line in DOCUMENTED.splitlines() if line.startswith("| `lessor_")]
 
 
-@pytest.mark.slow
 def test_every_metric_changes_with_use(ready_node: tuple[Node, Monitor], monkeypatch: pytest.MonkeyPatch) -> None:
     node, monitor = ready_node
     series = samples(monitor).keys()

@@ -25,6 +25,7 @@ from ..support.children import read_program
 from ..support.names import UNICODE_NAME
 from ..support.nodes import running_node
 from ..support.project import ROOT
+from ..support.startup.adjustments import PATIENCE_S
 from ..support.timeouts import escalating_timeouts, extended_close_timeouts
 from ..support.waiting import until
 
@@ -42,6 +43,12 @@ def acquire_briefly(lock: Any) -> bool:
         with suppress(coordination.ToozConnectionError):
             return bool(lock.acquire(timeout=timeout))
     return bool(lock.acquire(timeout=longest))
+
+
+@pytest.fixture(autouse=True)
+def long_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The driver always passes its own timeout to the client."""
+    monkeypatch.setattr("lessor.adapters.tooz.DEFAULT_TIMEOUT", str(PATIENCE_S))
 
 
 @pytest.fixture

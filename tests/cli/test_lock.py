@@ -314,6 +314,7 @@ def test_progress_messages_back_off(monkeypatch: pytest.MonkeyPatch, *, quiet: b
     until(lambda: len(reports) == (0 if quiet else 6), "all messages were printed")
 
 
+@pytest.mark.progress_messages
 @pytest.mark.deep
 def test_quiet_hides_progress_messages(service: str, client: lessor.Client) -> None:
     lease = client.acquire("x")

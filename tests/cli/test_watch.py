@@ -204,6 +204,7 @@ def test_watch_prints_one_readable_line_for_each_event(service: str, client: les
     assert without_progress(result.err) == ""
 
 
+@pytest.mark.progress_messages
 @pytest.mark.deep
 def test_watch_reports_and_waits_for_a_service_that_is_down() -> None:
     port = free_port()
@@ -215,6 +216,7 @@ def test_watch_reports_and_waits_for_a_service_that_is_down() -> None:
     finish(process)
 
 
+@pytest.mark.progress_messages
 @pytest.mark.deep
 def test_watch_continues_after_an_outage(tmp_path: Path) -> None:
     port = free_port()

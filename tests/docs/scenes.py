@@ -21,6 +21,7 @@ from ..support.nodes import running_node
 from ..support.one_server import typed
 from ..support.project import ROOT
 from ..support.sockets import free_endpoints, free_port
+from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .terminal import Terminal, run
 
@@ -218,7 +219,8 @@ def cluster_without_node_3(terminal: Terminal) -> None:
 def formed_cluster(terminal: Terminal) -> Hosts:
     """Prepare for a command that gets only one attempt."""
     hosts = cluster(terminal)
-    until(lambda: f"state version {versions.LATEST}" in run("lessor status"), "the cluster has formed")
+    wait_for_upgrade(hosts.members.values())
+    until(lambda: all(node.ready for node in hosts.nodes.values()), "the cluster has formed")
     return hosts
 
 

@@ -29,14 +29,14 @@ def run_python(*arguments, **options):
     ["test", "child", pytest.param("child of lessor", marks=pytest.mark.slow)],
 )
 @pytest.mark.parametrize(
-    ("timeout", "delays"),
+    ("timeout", "delays", "warns"),
     [
-        (60, [60, 60, 60]),
-        pytest.param(10, [60, 60, 60], marks=pytest.mark.default_timeouts),
-        pytest.param(60, [1, 1, 3], marks=pytest.mark.progress_messages),
+        (60, [60, 60], False),
+        pytest.param(10, [60, 60], False, marks=pytest.mark.default_timeouts),
+        pytest.param(60, [1, 3], True, marks=pytest.mark.progress_messages),
     ],
 )
-def test_every_default_is_raised_unless_the_test_opts_out(where, timeout, delays, monkeypatch):
+def test_every_default_is_raised_unless_the_test_opts_out(where, timeout, delays, warns, monkeypatch):
     monkeypatch.setattr("lessor.client.shared.settings._configured", None)
     if where == "test":
         found = runpy.run_path(PROGRAM)["measure"]()
@@ -44,6 +44,7 @@ def test_every_default_is_raised_unless_the_test_opts_out(where, timeout, delays
         found = json.loads(run_python(PROGRAM, env=None if where == "child" else build_environment()))
     assert found["timeouts"] == dict.fromkeys(("connect", "aio.connect", "configure", "command"), timeout)
     assert found["progress"] == delays
+    assert found["warns"] == warns
 
 
 def test_an_explicit_timeout_is_kept_even_if_it_equals_the_default():

@@ -1,6 +1,6 @@
 """A pytest plugin that keeps a stalled machine from failing tests, and can simulate such a stall.
 
-It raises the default request timeout and delays progress messages, for clients and commands, also in child processes.
+It raises the default request timeout and hides progress messages, for clients and commands, also in child processes.
 The marks `default_timeouts` and `progress_messages` opt out. `startup/adjustments.py` has the changes themselves.
 """
 
@@ -64,9 +64,6 @@ def pytest_configure(config):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtestloop(session):
-    for changes in ADJUSTMENTS.values():
-        for module in changes:  # a module that is imported later would keep its copy of a changed constant
-            import_module(module)
     with pytest.MonkeyPatch.context() as patch, _adjusting(OPT_OUTS):
         patch.setenv("PYTHONPATH", str(STARTUP), prepend=os.pathsep)
         patch.syspath_prepend(STARTUP)  # lessor derives the PYTHONPATH of its own subprocesses from this

@@ -1,4 +1,4 @@
-"""Filters out the progress messages that `patience.py` does not delay: those of `lessor watch` and of old releases."""
+"""Filters out the progress messages that `patience.py` does not hide: those of `lessor watch` and of old releases."""
 
 import re
 

@@ -283,7 +283,6 @@ def test_locks_outlive_the_web_server_for_their_abandon_timeout(
 )
 def test_many_connections_get_a_lock_in_the_order_of_their_ids(serve, service, monkeypatch, connections: int) -> None:
     # The node shares this process's GIL with two threads per connection, so it can be silent for a long time.
-    monkeypatch.setattr("lessor.web.clients.connect", partial(lessor.aio.connect))
     with ExitStack() as stack:
         web = stack.enter_context(serve(service))
         clients = [stack.enter_context(web.websocket(ZERO_TIMEOUT)) for _ in range(connections)]

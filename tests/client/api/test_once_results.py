@@ -195,7 +195,7 @@ def test_a_pickled_decorator_replays_in_a_local_directory(tmp_path):
 
 OLD_NODE = """
 import pickle, sys, lessor
-with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+with lessor.embedded() as node, lessor.connect(node.endpoints, request_timeout=60) as client:
     print(node.endpoints, pickle.dumps(client.once("x", keep="1h")).hex(), flush=True)
     for line in sys.stdin:
         try:

@@ -50,7 +50,6 @@ def run_with_normal_exit(program: str, *arguments: str) -> str:
 # --- garbage collection ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_a_collected_client_releases_its_leases(node: Embedded, observer: lessor.Client) -> None:
     client = lessor.connect(node.endpoints, observer.namespace, session_timeout=600)
     lease = client.acquire("x", ttl=600)

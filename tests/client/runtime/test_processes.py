@@ -50,7 +50,6 @@ def run(program: str, observer: lessor.Client, tmp_path: Path) -> str:
 # --- multiprocessing -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("method", mostly_slow(["fork", "spawn", "forkserver"]))
 def test_a_multiprocessing_job_releases_its_leases_at_its_end(
     observer: lessor.Client, tmp_path: Path, method: str

@@ -1,6 +1,7 @@
 """Prints the default request timeouts and the delays of progress messages, in seconds. It connects to nothing."""
 
 import json
+import logging
 
 import lessor
 from lessor.cli import polling
@@ -18,8 +19,9 @@ def measure():
     }
     timeouts = {name: client._connection.request_timeout_ms / 1000 for name, client in clients.items()}
     timeouts["command"] = build_parser("ls").commands["ls"].default_options().request_timeout
-    delays = [progress_log.FIRST_WARNING_MS / 1000, acquire.FIRST_WARNING_MS / 1000, polling.PROGRESS_INTERVAL_S]
-    return {"timeouts": timeouts, "progress": delays}
+    delays = [acquire.FIRST_WARNING_MS / 1000, polling.PROGRESS_INTERVAL_S]
+    warning = logging.makeLogRecord({"msg": "waiting for the lock service at h1"})
+    return {"timeouts": timeouts, "progress": delays, "warns": bool(progress_log.log.filter(warning))}
 
 
 if __name__ == "__main__":

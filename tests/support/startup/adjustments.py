@@ -36,10 +36,11 @@ def _set(name, value):
     return lambda module, assign: assign(module, name, value)
 
 
-def _hide_stall_conditions(module, assign):
-    """An embedded node reports a stall in the same log that a test searches for its client's warnings."""
-    conditions = ("role_unresponsive:", "expiry_lagging:", "new_leader:", "disk_slow:", "disk_too_slow:")
-    assign(module.log, "filters", [lambda record: not record.getMessage().startswith(conditions)])
+def _hide(*prefixes):
+    def is_shown(record):
+        return not record.getMessage().startswith(prefixes)
+
+    return lambda module, assign: assign(module.log, "filters", [is_shown])
 
 
 def _stall_next_vote(module, assign):
@@ -63,10 +64,13 @@ ADJUSTMENTS = {
         "lessor.actors.node": _set("STOP_TIMEOUT_S", PATIENCE_S),
     },
     "progress": {
-        "lessor.client.shared.progress_log": _set("FIRST_WARNING_MS", 1000 * PATIENCE_S),
+        "lessor.client.shared.progress_log": _hide("waiting for the lock service", "cannot watch", "watching"),
         "lessor.cli.commands.lock.acquire": _set("FIRST_WARNING_MS", 1000 * PATIENCE_S),
         "lessor.cli.polling": _set("PROGRESS_INTERVAL_S", PATIENCE_S),
-        "lessor.actors.monitoring.watchdog": _hide_stall_conditions,
+        # An embedded node reports a stall in the same log that a test searches for its client's warnings.
+        "lessor.actors.monitoring.watchdog": _hide(
+            "role_unresponsive:", "expiry_lagging:", "new_leader:", "disk_slow:", "disk_too_slow:"
+        ),
     },
     "stall": {"lessor.storage.journal": _stall_next_vote},
 }
