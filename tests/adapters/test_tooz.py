@@ -46,9 +46,10 @@ def acquire_briefly(lock: Any) -> bool:
 
 
 @pytest.fixture(autouse=True)
-def long_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+def long_timeout(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """The driver always passes its own timeout to the client."""
-    monkeypatch.setattr("lessor.adapters.tooz.DEFAULT_TIMEOUT", str(PATIENCE_S))
+    if not request.node.get_closest_marker("default_timeouts"):
+        monkeypatch.setattr("lessor.adapters.tooz.DEFAULT_TIMEOUT", str(PATIENCE_S))
 
 
 @pytest.fixture
@@ -153,6 +154,7 @@ def test_a_coordinator_must_be_started_first(node: Embedded) -> None:
         coordination.get_coordinator(tooz_url(node.endpoints), b"one").create_group(b"g")
 
 
+@pytest.mark.default_timeouts
 @pytest.mark.deep
 def test_one_heartbeat_renews_groups_and_leaderships_in_one_packet(
     start: Start, monkeypatch: pytest.MonkeyPatch
