@@ -6,7 +6,6 @@ import runpy
 import subprocess
 import sys
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
@@ -14,7 +13,6 @@ import lessor
 from lessor.client.runtime.interpreter import build_environment
 
 from ..support import patience
-from ..support.nodes import lock_once
 from ..support.startup import adjustments
 
 PROGRAM = Path(__file__).with_name("programs") / "timing.py"
@@ -58,10 +56,9 @@ def test_a_child_runs_its_own_sitecustomize_and_does_not_import_lessor(tmp_path)
     assert run_python("-c", "import sys; print('lessor' in sys.modules)", env=environment) == "customized\nFalse\n"
 
 
-@pytest.mark.default_timeouts  # so that --stall adds no stall of its own
-def test_the_stall_delays_one_commit(node, monkeypatch):
-    monkeypatch.setattr(adjustments, "time", clock := Mock())
-    monkeypatch.setenv(adjustments.STALL_VARIABLE, "12")
-    with patience._adjusting(["stall", "timeouts"]):
-        lock_once(node.endpoints)
-    clock.sleep.assert_called_once_with(12)
+@pytest.mark.slow
+def test_the_option_stalls_fixtures_and_bodies_unless_the_test_opts_out():
+    tests = PROGRAM.with_name("stalled.py")
+    options = ["-p", "no:cacheprovider", "--noconftest", "--stall", "12"]
+    environment = {name: value for name, value in os.environ.items() if name != adjustments.VARIABLE}
+    assert "2 passed" in run_python("-m", "pytest", *options, tests, env=environment)
