@@ -20,7 +20,7 @@ from ..core.paxos.learner import Learner
 from ..core.state.machine import StateMachine
 from ..core.wire.messages import Learn, Watermark
 from ..platforms.file_locks import try_lock
-from . import journal, lease_tables
+from . import journal, lease_schema, lease_tables
 from .commit_positions import CommitPositions
 from .database import DISPLAY_NAMES, Owner, Store
 from .directory import CLUSTER, REFUSAL_FILE, check_for_stale_logs, check_for_unfinished_restore, read_lock_holder
@@ -33,7 +33,7 @@ from .store_files import COMMITS_FILE, NAME_FILE, STORE_DIRECTORY, describe_stor
 from .store_spec import CustomStore, StoreSpec, resolve_store
 from .write_ahead_log import wal_path
 
-SCHEMAS: Final = (journal.SCHEMA, lease_tables.SCHEMA)
+SCHEMAS: Final = (journal.SCHEMA, lease_schema.SCHEMA)
 
 UNKNOWN_NODE: Final = 0
 """A placeholder that is never a real node ID."""

@@ -1,24 +1,27 @@
 """Passes over the waiters of a session that has gone, until it returns (P7 in docs/reference/guarantees.md).
 
-`Sessions` records who is unresponsive, and `Claims` grants such a session nothing. All the claims of a session stop or
+`Sessions` records who is unresponsive, and such a session is then granted nothing. All the claims of a session stop or
 start blocking others at once. Only the search for those whose turn has then come is bounded work. The design is in
 docs/internals/decisions/0020-waiting.md.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from operator import attrgetter
 
 from .. import limits
 from .claims import Claims
 from .context import Context
+from .pools import search_cost
 from .records import ClaimRecord
 from .sessions import Session, Sessions
+from .waiters.scheduler import Scheduler
 
 
 class Absences:
-    def __init__(self, context: Context, claims: Claims, sessions: Sessions) -> None:
+    def __init__(self, context: Context, claims: Claims, scheduler: Scheduler, sessions: Sessions) -> None:
         self._context = context
         self._claims = claims
+        self._scheduler = scheduler
         self._sessions = sessions
 
     def resume(self) -> None:
@@ -32,7 +35,7 @@ class Absences:
             context.budget -= 1
             sessions.end_grace(session)
             self.pass_over(session)
-            self._claims.serve_past(self._visit_waiters(session))
+            self._serve_past(self._visit_waiters(session))
 
     def pass_over(self, session: Session) -> None:
         self._sessions.passed_over.add(session.record.session, session.waiters)
@@ -42,14 +45,40 @@ class Absences:
         """Serve the waiters whose turn has come while their session was unresponsive."""
         self._refresh_pools(session)
         for claim in self._visit_waiters(session):
-            self._claims.reconsider(claim)
+            self._reconsider(claim)
 
     def on_new_leader(self) -> None:
         """Forget the evidence against the sessions that have had no leader to answer to."""
         while (session := self._sessions.first_in_grace()) is not None:
             self._sessions.mark_responsive(session)
             if session.waiters:
-                self._claims.postpone(next(iter(session.waiters.values())))
+                self._scheduler.postponed.add(next(iter(session.waiters.values())))
+
+    def _serve_past(self, absent: Iterable[ClaimRecord]) -> None:
+        """Serve the claims that these waiters were blocking until they were passed over."""
+        seen: dict[object, None] = {}
+        for claim in absent:
+            if claim.wants_permit:
+                self._scheduler.serve_behind(claim, () if claim.hopeless else claim.resources)
+            elif (key := claim.pool or (claim.namespace, claim.resources)) not in seen:
+                seen[key], queues = None, self._claims.queues[claim.namespace]
+                names = queues.list_open_names(claim.claim, claim.pool) if claim.pool else claim.resources
+                # One parent path can have thousands of queues below it.
+                lookups = sum([queues.count_waiters_below(name.path) for name in names])
+                self._scheduler.serve_behind(claim, names)
+                self._context.budget -= lookups // limits.LOOKUPS_PER_WORK
+                if claim.pool:
+                    self._context.budget -= search_cost(self._claims.pools.names_of(claim))
+
+    def _reconsider(self, claim: ClaimRecord) -> None:
+        """Serve a claim whose turn may have come while its session was unresponsive, and then those behind it."""
+        scheduler = self._scheduler
+        if (waiters := scheduler.kind_of(claim)) is scheduler.permits:
+            scheduler.permits.on_return(claim)
+        elif waiters.is_ready(claim):
+            scheduler.serve_behind(claim, waiters.list_names(claim))
+        else:
+            scheduler.dismiss_if_duplicate(claim)
 
     def _refresh_pools(self, session: Session) -> None:
         pools = self._claims.pools
@@ -64,7 +93,7 @@ class Absences:
             if claim.claim not in session.waiters:  # served along with an earlier one
                 continue
             if context.budget <= 0:
-                self._claims.postpone(claim)
+                self._scheduler.postponed.add(claim)
                 return
             yield claim
             cost, lookups = divmod(lookups + len(claim.resources), limits.LOOKUPS_PER_WORK)

@@ -6,7 +6,7 @@ replicated state, and the following batches resume it:
 - The end of a session or a forced deletion becomes a `Sweep`. Its claims are doomed: they cannot be granted or used,
   but block other claims until the sweep reaches them (P3).
 - A revocation becomes a `Sweep` of the key's waiting claims. Those that it may not hold are doomed in the same way.
-- A run of grants sets `StateHeader.grant_from`. The waiters keep their places, so nobody overtakes them (P7).
+- A run of grants is left to `waiters.postponed`. The waiters keep their places, so nobody overtakes them (P7).
 
 Skipping a stale entry of an index must cost no budget, because a restored node has no such entries (P1).
 """
@@ -19,19 +19,31 @@ from ..wire import causes, versions
 from ..wire.access import RULES_NAMESPACE
 from .claims import Claims
 from .context import Context
+from .endings import Endings
 from .namespaces import Namespaces
 from .pools import search_cost
 from .records import Sweep
 from .sessions import Session, Sessions
 from .sweeps import Target, target_of
+from .waiters.scheduler import Scheduler
 
 
 class Backlog:
     """Starts sweeps, and resumes sweeps and runs of grants."""
 
-    def __init__(self, context: Context, claims: Claims, sessions: Sessions, namespaces: Namespaces) -> None:
+    def __init__(
+        self,
+        context: Context,
+        claims: Claims,
+        scheduler: Scheduler,
+        endings: Endings,
+        sessions: Sessions,
+        namespaces: Namespaces,
+    ) -> None:
         self._context = context
         self._claims = claims
+        self._scheduler = scheduler
+        self._endings = endings
         self._sessions = sessions
         self._namespaces = namespaces
         self._remaining: dict[Target, list[int]] = {}  # caches `_list_claims` for each unfinished sweep
@@ -87,7 +99,7 @@ class Backlog:
     def on_rights_added(self, key_name: str) -> None:
         """Serve the waiters whose turn came while they were doomed by a revocation that has now been undone."""
         if (RULES_NAMESPACE, (key_name,)) in self._claims.sweeps:
-            self._context.header.grant_from = 1
+            self._scheduler.postponed.add_all()
 
     def resume(self) -> None:
         """Do one entry's share of the work. Sweeps take turns, so that a large one does not hold up the others."""
@@ -105,7 +117,8 @@ class Backlog:
                 sweeps[target] = sweep
         context.header.sweeps = tuple(sweeps.values())
         context.reset_budget()
-        self._claims.resume_grants()
+        if context.header.grant_from:
+            self._scheduler.resume_grants()
 
     def restore(self) -> None:
         """Index the sweeps in the header, once the sessions have been restored."""
@@ -157,9 +170,9 @@ class Backlog:
                     return False
                 deletion = claims.sweeps.find_deletion(claim) if sweep.session else sweep
                 if deletion is None:
-                    claims.end_with_session(claim, sweep.cause)
+                    self._endings.end_with_session(claim, sweep.cause)
                 else:
-                    claims.end(claim, "broken" if claim.token else "cancelled", deletion.cause, notify=True)
+                    self._endings.end(claim, "broken" if claim.token else "cancelled", deletion.cause, notify=True)
             remaining.pop()
         if sweep.cause == causes.NAMESPACE_DROPPED and not self._end_marks(sweep, can_pause=can_pause):
             return False
@@ -180,7 +193,7 @@ class Backlog:
                     return True
                 if can_pause and self._context.budget <= 0:
                     return False
-                self._claims.end_mark(mark, sweep.cause)
+                self._scheduler.end_mark(mark, sweep.cause)
         return True
 
     def _review(self, sweep: Sweep, remaining: list[int], *, can_pause: bool) -> bool:
@@ -194,7 +207,7 @@ class Backlog:
                     return False
                 context.budget -= search_cost(claims.pools.names_of(claim)) if claim.pool else 0
                 if claims.is_revoked(claim):
-                    claims.end(claim, "cancelled", sweep.cause, notify=True)
+                    self._endings.end(claim, "cancelled", sweep.cause, notify=True)
                 else:
                     context.budget -= 1
             remaining.pop()

@@ -1,7 +1,7 @@
 """Removes the elapsed marks that are in a command's way, ahead of their turn (P14 in docs/reference/guarantees.md).
 
 After a downtime, a million marks can be due at once, and an entry removes only `ENTRY_WORK_MAX` of them. No outcome may
-depend on how far that has got. Queries skip such marks, and `Claims.resume_grants` finds the claims that wait for them.
+depend on how far that has got. Queries skip such marks, and `resume_grants` finds the claims that wait for them.
 """
 
 from collections.abc import Iterator
@@ -11,15 +11,16 @@ from ..wire import causes
 from ..wire.commands import Break, Claim, ClaimAny, ClaimPermits, CompleteLate, PathIsFree, Pin, Release, Transact
 from ..wire.resources import Resource
 from ..wire.results import Details, Failed
-from .claims import Claims
 from .context import Context
+from .marks import Marks
+from .waiters.scheduler import Scheduler
 
 
 class ElapsedMarks:
-    def __init__(self, context: Context, claims: Claims) -> None:
+    def __init__(self, context: Context, marks: Marks, scheduler: Scheduler) -> None:
         self._context = context
-        self._claims = claims
-        self._marks = claims.marks
+        self._scheduler = scheduler
+        self._marks = marks
 
     def clear_way(self, operation: object) -> None:
         """Remove the elapsed marks that an operation names."""
@@ -30,12 +31,12 @@ class ElapsedMarks:
     def _clear_names(self, operation: object) -> None:
         match operation:
             case Claim(namespace, resources) | ClaimAny(namespace, resources) | ClaimPermits(namespace, resources):
-                self._claims.end_elapsed_marks(namespace, resources, self._context.clock_ms)
+                self._scheduler.end_elapsed_marks(namespace, resources, self._context.clock_ms)
             case PathIsFree(namespace, path) | Pin(namespace, path) | CompleteLate(namespace, path):
-                self._claims.end_elapsed_marks(namespace, (Resource(path),), self._context.clock_ms)
+                self._scheduler.end_elapsed_marks(namespace, (Resource(path),), self._context.clock_ms)
             case Release(token) | Break(token):
                 if (mark := self._marks.record(token)) is not None and self._marks.has_elapsed(mark):
-                    self._claims.end_mark(mark, causes.ELAPSED)
+                    self._scheduler.end_mark(mark, causes.ELAPSED)
             case Transact(checks, steps):
                 for part in (*checks, *steps):
                     self._clear_names(part)
@@ -54,7 +55,7 @@ class ElapsedMarks:
         if self._context.budget <= 0 or (mark := self._marks.find_elapsed(scope)) is None:
             return False
         with self._on_behalf_of_nobody():
-            self._claims.end_mark(mark, causes.ELAPSED)
+            self._scheduler.end_mark(mark, causes.ELAPSED)
         return True
 
     @contextmanager

@@ -6,7 +6,10 @@ Labels such as P15 refer to docs/reference/guarantees.md.
 from .. import limits
 from ..wire import causes, versions
 from ..wire.commands import FOREVER, AdjustPermit, Claim, ClaimPermits, ClearMarks
+from ..wire.resources import Resource
 from ..wire.results import COUNT_TOO_LARGE, GONE, TOO_MANY, ClaimStatus, Failed, NotHeld, Purged, Result, Throttled
+from .claim_checks import ClaimChecks
+from .claim_commands import ClaimCommands
 from .claims import Claims, deny_for_mark
 from .context import Context, failed
 from .namespaces import Namespaces
@@ -15,12 +18,25 @@ from .records import ClaimRecord, MarkRecord
 from .reserves import DONE_MARKS, rank_operation
 from .sessions import Session
 from .tombstones import Tombstones
+from .waiters.scheduler import Scheduler
 
 
 class MarkCommands:
-    def __init__(self, context: Context, claims: Claims, namespaces: Namespaces, tombstones: Tombstones) -> None:
+    def __init__(
+        self,
+        context: Context,
+        claims: Claims,
+        checks: ClaimChecks,
+        commands: ClaimCommands,
+        scheduler: Scheduler,
+        namespaces: Namespaces,
+        tombstones: Tombstones,
+    ) -> None:
         self._context = context
         self._claims = claims
+        self._checks = checks
+        self._commands = commands
+        self._scheduler = scheduler
         self._marks = claims.marks
         self._namespaces = namespaces
         self._tombstones = tombstones
@@ -29,14 +45,14 @@ class MarkCommands:
         """Handle a claim that asks for a mark. Every limit is checked now, before any work runs (P15)."""
         if operation.once and (mark := self._marks.find_blocker(operation.namespace, operation.resources)):
             return ClaimStatus(0, GONE, mark.token, mark.ends_at_ms, 0, cause=causes.ALREADY_MARKED)
-        if self._claims.is_throttled(operation):
+        if self._scheduler.permits.is_throttled(operation):
             return self._throttle(operation)
         if (refusal := self._check_count(operation)) is not None:
             return refusal
         if isinstance(operation, Claim) and operation.once:
-            return self._claims.claim(operation, session, strict=strict)
+            return self._commands.claim(operation, session, strict=strict)
         config = self._namespaces.config(operation.namespace)
-        if (refusal := self._claims.check_claim(operation, config, strict)) is not None:
+        if (refusal := self._checks.check_claim(operation, config, strict)) is not None:
             return refusal
         claim = ClaimRecord(
             claim=self._context.header.last_claim + 1,
@@ -56,11 +72,9 @@ class MarkCommands:
         )
         if not claim.wants_permit:
             return self._check_names(claim) or self._set(claim)
-        if self._claims.can_have_permit(claim, claim.claim):
+        if self._scheduler.permits.can_have_permit(claim, claim.claim):
             return self._set(claim)
-        if claim.windows_ms:
-            claim.queues = self._claims.choose_queues(claim)
-        return self._claims.enqueue(claim, operation.wait_ms)
+        return self._scheduler.enqueue(claim, operation.wait_ms)
 
     def _check_count(self, claim: Claim | ClaimPermits) -> Failed | None:
         usage = self._marks.usage.cluster
@@ -85,7 +99,7 @@ class MarkCommands:
         first, *_ = [self._marks.add(claim, resource) for resource in claim.resources]
         for resource in () if claim.wants_permit else claim.resources:
             if claim.namespace in self._claims.queues:  # a waiter that is passed over does not keep a name unmarked
-                self._claims.dismiss_duplicates(claim.namespace, resource.path)
+                self._scheduler.dismiss_duplicates(claim.namespace, resource.path)
         ends_at_ms, permits = first.since_ms + claim.mark_ms, self._marks.describe_permits(claim.claim)
         return ClaimStatus(claim.claim, GONE, first.token, ends_at_ms, 0, cause=causes.MARKED, permits=permits)
 
@@ -123,16 +137,25 @@ class MarkCommands:
         if units > room:  # the sum must fit in a message
             return failed(COUNT_TOO_LARGE, "count", units, room)
         if not units:
-            self._claims.end_mark(permit, causes.RELEASED)
+            self._scheduler.end_mark(permit, causes.RELEASED)
         elif units != permit.units:
-            self._claims.resize_permit(permit, units)
+            self._resize_permit(permit, units)
         return self._marks.describe_permit(permit)
+
+    def _resize_permit(self, permit: MarkRecord, units: int) -> None:
+        """Change a permit's units. Fewer may let waiters through, and more may leave the first one hopeless."""
+        shrinks = units < permit.units
+        self._marks.resize(permit, units)
+        if shrinks:
+            self._scheduler.permits.on_units_returned(permit.namespace, permit.path)
+        else:
+            self._scheduler.permits.serve_queues(permit.namespace, (Resource(permit.path),))
 
     def complete(self, lease: ClaimRecord) -> None:
         """Mark the name of a lease that is about to be released, so that it is never free in between (P15)."""
         (resource,) = lease.resources
         self._marks.add(lease, resource)
-        self._claims.dismiss_duplicates(lease.namespace, resource.path)
+        self._scheduler.dismiss_duplicates(lease.namespace, resource.path)
 
     def clear(self, operation: ClearMarks) -> Purged:
         """Clear the next batch of the marks on a name, or on and below a path."""
@@ -140,7 +163,7 @@ class MarkCommands:
         upto = operation.upto or self._context.header.last_token
         marks, cursor = self._find_to_clear(operation, upto)
         for mark in marks:
-            self._claims.end_mark(mark, causes.BROKEN, operation.reason)
+            self._scheduler.end_mark(mark, causes.BROKEN, operation.reason)
         if marks:
             self._context.emit("marks_cleared", namespace=namespace, path=path, reason=operation.reason)
         return Purged(len(marks), cursor)

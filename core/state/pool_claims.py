@@ -1,9 +1,11 @@
-"""The commands that ask for any of several names. Once a claim is queued, `Claims` treats it like any other."""
+"""The commands that ask for any of several names. Once a claim is queued, `waiters.pools` takes over."""
 
 from dataclasses import replace
 
 from ..wire.commands import Claim, ClaimAny
 from ..wire.results import ClaimStatus, Denied, Picked, Result
+from .claim_checks import ClaimChecks
+from .claim_commands import ClaimCommands
 from .claims import Claims, deny_for_mark
 from .context import Context
 from .namespaces import Namespaces
@@ -11,26 +13,38 @@ from .pools import choose_stand_ins
 from .queues import Queues
 from .records import ClaimRecord
 from .sessions import Session
+from .waiters.scheduler import Scheduler
 
 
 class PoolClaims:
-    def __init__(self, context: Context, claims: Claims, namespaces: Namespaces) -> None:
+    def __init__(
+        self,
+        context: Context,
+        claims: Claims,
+        checks: ClaimChecks,
+        commands: ClaimCommands,
+        scheduler: Scheduler,
+        namespaces: Namespaces,
+    ) -> None:
         self._context = context
         self._claims = claims
+        self._checks = checks
+        self._commands = commands
+        self._scheduler = scheduler
         self._namespaces = namespaces
 
     def claim(self, operation: ClaimAny, session: Session, *, strict: bool) -> Result:
         """Grant, queue or refuse a new claim."""
         claims, namespace, header = self._claims, operation.namespace, self._context.header
         config = self._namespaces.config(namespace)
-        if (refusal := claims.check_claim(operation, config, strict)) is not None:
+        if (refusal := self._checks.check_claim(operation, config, strict)) is not None:
             return refusal
         claims.block_after_restore(namespace)
         queues, number = claims.ensure_queues(namespace), header.last_claim + 1
         pool = claims.pools.find(namespace, operation.resources)
         names = () if pool is not None and queues.first_in_pool(pool.number) < number else operation.resources
         unlocked = tuple([name for name in names if not queues.is_locked(name.path)])
-        picked = claims.pick(namespace, number, unlocked, operation.count)
+        picked = self._scheduler.pools.pick(namespace, number, unlocked, operation.count)
         if not picked and not operation.wait_ms:
             claims.drop_queues_if_empty(namespace)
             return self._deny(operation, queues, number)
@@ -52,10 +66,13 @@ class PoolClaims:
             picked=bool(picked),
         )
         if picked:
-            return claims.grant_new(claim)
+            header.last_claim = number
+            claims.add(claim)
+            self._scheduler.granter.grant(claim, waited=False)
+            return claims.describe_grant(claim)
         claim.unconfirmed = 0 < operation.confirm_above_ms < claim.ttl_ms
         claim.pool = claims.pools.ensure(namespace, operation.resources).number
-        result = claims.enqueue(claim, operation.wait_ms)
+        result = self._scheduler.enqueue(claim, operation.wait_ms)
         claims.pools.adjust_waiters(claim.pool, 0)  # after a deadlock, a new pool has none
         return result
 
@@ -78,5 +95,7 @@ class PoolClaims:
             if queues.is_ready(number, (resource,)) and claims.marks.find(namespace, resource.path) is None
         )
         index = next(free, 0)
-        result = claims.claim(replace(operation, resources=(operation.resources[index],)), session, strict=strict)
+        result = self._commands.claim(
+            replace(operation, resources=(operation.resources[index],)), session, strict=strict
+        )
         return Picked(index, result) if isinstance(result, ClaimStatus) else result

@@ -25,13 +25,17 @@ from .context import Context, Key, failed
 from .namespaces import Namespaces
 from .records import SemaphoreRecord
 from .table import Table
+from .waiters.scheduler import Scheduler
 
 
 class Semaphores:
-    def __init__(self, context: Context, claims: Claims, namespaces: Namespaces, backlog: Backlog) -> None:
+    def __init__(
+        self, context: Context, claims: Claims, scheduler: Scheduler, namespaces: Namespaces, backlog: Backlog
+    ) -> None:
         self.table: Table[SemaphoreRecord] = Table(context.size)
         self._context = context
         self._claims = claims
+        self._scheduler = scheduler
         self._namespaces = namespaces
         self._backlog = backlog
 
@@ -94,7 +98,7 @@ class Semaphores:
         record.limit = queues.limits[path] = limit
         self.table.put((namespace, path), record)
         self._emit("semaphore_updated", record)
-        self._claims.grant_ready(namespace, (Resource(path, Mode.COUNT, 1),))
+        self._scheduler.grant_ready(namespace, (Resource(path, Mode.COUNT, 1),))
         return Done(changed=True)
 
     def delete(self, operation: DeleteSemaphore) -> Result:

@@ -7,12 +7,7 @@ from dataclasses import dataclass, field
 from .. import limits
 from ..wire import versions
 from ..wire.codec import INT_MAX
-from ..wire.commands import (
-    REQUEST_NUMBERS_PER_ATTACH,
-    AttachSession,
-    OpenSession,
-    derive_proof,
-)
+from ..wire.commands import REQUEST_NUMBERS_PER_ATTACH, AttachSession, OpenSession, derive_proof
 from ..wire.results import (
     OUT_OF_SEQUENCE,
     SESSION_EXPIRED,
@@ -229,6 +224,13 @@ class Sessions:
         self._context.size.remove(record)
         self._evict_replies(session, list(session.replies))
         self.changed[record.session] = None
+
+    def add_waiter(self, claim: ClaimRecord) -> None:
+        self.by_number[claim.session].waiters[claim.claim] = claim
+
+    def remove_waiter(self, claim: ClaimRecord) -> None:
+        del self.by_number[claim.session].waiters[claim.claim]
+        self.passed_over.claims.pop(claim.claim, None)
 
     # --- keepalives --------------------------------------------------------------------------------------------------
 

@@ -39,6 +39,7 @@ from .reserves import LEASES, rank_operation
 from .semaphores import Semaphores
 from .size import record_bytes
 from .tombstones import Tombstones
+from .waiters.permits import PermitWaiters
 
 
 class SpaceChecker:
@@ -46,6 +47,7 @@ class SpaceChecker:
         self,
         context: Context,
         claims: Claims,
+        permits: PermitWaiters,
         pins: Pins,
         registers: Registers,
         semaphores: Semaphores,
@@ -54,6 +56,7 @@ class SpaceChecker:
     ) -> None:
         self._context = context
         self._claims = claims
+        self._permits = permits
         self._pins = pins
         self._registers = registers
         self._semaphores = semaphores
@@ -98,7 +101,7 @@ class SpaceChecker:
         match operation:
             case Claim(namespace, resources, once=True) if self._claims.marks.find_blocker(namespace, resources):
                 return 0  # a duplicate is recognized even at a full quota
-            case Claim() | ClaimPermits() if operation.mark_ms and self._claims.is_throttled(operation):
+            case Claim() | ClaimPermits() if operation.mark_ms and self._permits.is_throttled(operation):
                 return 0
             case Claim(namespace, resources, holder, data) | ClaimPermits(namespace, resources, holder, data=data):
                 records = [(resource,) for resource in resources] if operation.mark_ms else [resources]

@@ -25,6 +25,7 @@ from ..wire.commands import (
 )
 from ..wire.resources import Mode
 from ..wire.results import ClaimStatus, Declined, Details, Failed, NotHeld, Result, Transacted, VersionMismatch
+from .claim_checks import ClaimChecks
 from .claims import Claims
 from .pins import Pins
 from .queues import Queues
@@ -36,8 +37,11 @@ from .semaphores import Semaphores
 class Transactions:
     """Runs transactions in two phases. There is no rollback, so everything is validated before the first step runs."""
 
-    def __init__(self, claims: Claims, pins: Pins, registers: Registers, semaphores: Semaphores) -> None:
+    def __init__(
+        self, claims: Claims, checks: ClaimChecks, pins: Pins, registers: Registers, semaphores: Semaphores
+    ) -> None:
         self._claims = claims
+        self._checks = checks
         self._pins = pins
         self._registers = registers
         self._semaphores = semaphores
@@ -99,7 +103,7 @@ class Transactions:
                 claim = self._claims.find_for_holder(step)
                 if not isinstance(claim, ClaimRecord):
                     return claim
-                return self._claims.check_renewal(claim, step.ttl_ms) if isinstance(step, Renew) else None
+                return self._checks.check_renewal(claim, step.ttl_ms) if isinstance(step, Renew) else None
             case Pin(namespace, path):
                 pins = [other for other in earlier_steps if isinstance(other, Pin)]
                 on_path = sum((pin.namespace, pin.path) == (namespace, path) for pin in pins)

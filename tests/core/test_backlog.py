@@ -5,6 +5,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.saving import clear_changes, count_changes, take_changes
 from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
@@ -69,7 +70,7 @@ def test_a_burst_is_spread_over_entries_with_the_same_result(leases, burst):
     replica = StateMachine()
     for slot, entry in enumerate(leases.log, 1):
         outcome = replica.apply(slot, entry)
-        assert max(len(outcome.events), len(replica.take_changes(1000)["claims"])) <= 2 * BUDGET
+        assert max(len(outcome.events), len(take_changes(replica, 1000)["claims"])) <= 2 * BUDGET
     run_with_restored_nodes(leases.log, postpones=True)
 
 
@@ -215,7 +216,7 @@ def test_the_learner_asks_for_one_entry_at_a_time_and_its_saves_keep_up(leases, 
     monkeypatch.setattr(limits, "SAVE_SLICE_RECORDS", BUDGET)  # less than an entry changes
     backlogs.session_expiry(leases)
     state = leases.state
-    state.clear_changes()
+    clear_changes(state)
     learner = Learner(1, (1,), state)
     learner.leading = leases.term
     while has_backlog(state):
@@ -224,9 +225,9 @@ def test_the_learner_asks_for_one_entry_at_a_time_and_its_saves_keep_up(leases, 
         for expected in (1, 0):
             effects = learner.step(Tick(slot * limits.SAVE_EVERY_MS, 0.0))
             assert sum(isinstance(send.message, NextDeadline) for send in effects.sends) == expected
-            assert state.count_changes() <= 4 * BUDGET
+            assert count_changes(state) <= 4 * BUDGET
             for write in effects.writes:
-                state.take_changes(write.count if isinstance(write, SaveSlice) else state.count_changes())
+                take_changes(state, write.count if isinstance(write, SaveSlice) else count_changes(state))
 
 
 def test_the_end_of_a_session_does_not_grant_its_postponed_waiter(leases):

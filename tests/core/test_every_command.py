@@ -12,7 +12,7 @@ from lessor.core.wire.results import Result
 from ..support.seeds import derive_seed
 from ..support.wire_values import shapes
 from .support.command_runs import run_commands, run_every_version, run_marks, run_permits
-from .support.permit_runs import run_queues
+from .support.queue_runs import run_queues
 
 EXTRA_RUNS_MAX = 40
 

@@ -12,12 +12,17 @@ from lessor.core import permissions
 from lessor.core.errors import InvariantBroken, Malformed
 from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.state import transactions
+from lessor.core.state.absences import Absences
 from lessor.core.state.access import NO_RULE, AccessControl
-from lessor.core.state.claims import Claims
+from lessor.core.state.claim_checks import ClaimChecks
+from lessor.core.state.claim_commands import ClaimCommands
+from lessor.core.state.endings import Endings
 from lessor.core.state.mark_commands import MarkCommands
 from lessor.core.state.mark_results import MarkResults
 from lessor.core.state.pins import Pins
 from lessor.core.state.queries.timelines import TimelineQueries
+from lessor.core.state.waiters.permits import PermitWaiters
+from lessor.core.state.waiters.scheduler import Scheduler
 from lessor.core.wire import compat
 from lessor.core.wire.access import RULES_NAMESPACE
 from lessor.core.wire.commands import AdjustPermit, Claim, ClaimPermits, ClearMarks, Describe, ReadResult
@@ -25,7 +30,7 @@ from lessor.core.wire.commands import AdjustPermit, Claim, ClaimPermits, ClearMa
 from ..sim.swarm import MUTANTS as SIMULATOR_MUTANTS
 from ..support.seeds import derive_seed, search_order
 from .support.command_runs import run_every_version, run_marks, run_permits
-from .support.permit_runs import run_queues
+from .support.queue_runs import run_queues
 
 pytestmark = pytest.mark.mutants
 
@@ -61,9 +66,9 @@ def unpin_by_another_entity(unpin: Callable[..., Any], self: Pins, operation: An
     return unpin(self, operation)
 
 
-def token_repeated_in_a_renewal(renew: Callable[..., Any], self: Claims, operation: Any, *args: Any) -> Any:
-    held = dict(self.by_token)
-    for token in filter(self.by_token.__contains__, operation.tokens):
+def token_repeated_in_a_renewal(renew: Callable[..., Any], self, operation: Any, *args: Any) -> Any:
+    held = dict(self._claims.by_token)
+    for token in filter(self._claims.by_token.__contains__, operation.tokens):
         del held[token]
     return renew(self, operation, *args)
 
@@ -85,7 +90,7 @@ MUTANTS = [
     (transactions, "_step_rank", steps_run_in_the_order_given, InvariantBroken),
     (AccessControl, "_put", empty_rule_for_an_unknown_name, KeyError),
     (Pins, "unpin", unpin_by_another_entity, ValueError),
-    (Claims, "renew_many", token_repeated_in_a_renewal, KeyError),
+    (ClaimCommands, "renew_many", token_repeated_in_a_renewal, KeyError),
     (TimelineQueries, "read_activity", activity_buckets_of_no_length, ZeroDivisionError),
     (compat, "truncate_detail", long_reason_for_an_old_client, Malformed),
 ]
@@ -136,8 +141,8 @@ def test_marks_beyond_a_quota_are_caught(quota: str) -> None:
         refusal = original(*args)
         return None if refusal and refusal.details[0].kind == quota else refusal
 
-    original = Claims._check_quotas
-    with mock.patch.object(Claims, "_check_quotas", check_quotas):
+    original = ClaimChecks._check_quotas
+    with mock.patch.object(ClaimChecks, "_check_quotas", check_quotas):
         assert_breaks_rule("check_quotas", LIKELY_SEEDS[quota])
 
 
@@ -186,13 +191,13 @@ def test_a_simulator_mutant_of_permits_is_caught(name: str, rule: str) -> None:
         assert_breaks_rule(rule, LIKELY_SEEDS.get(name), run_queues)
 
 
-def nothing_postponed(original: Callable[..., Any], self: Claims, *args: Any, **options: Any) -> Any:
+def nothing_postponed(original: Callable[..., Any], self, *args: Any, **options: Any) -> Any:
     grant_from, result = self._context.header.grant_from, original(self, *args, **options)
     self._context.header.grant_from = grant_from
     return result
 
 
-def only_the_first_limit(serve: Callable[..., Any], self: Claims, claim: Any, resources: Any) -> Any:
+def only_the_first_limit(serve: Callable[..., Any], self, claim: Any, resources: Any) -> Any:
     return serve(self, claim, resources[:1] if claim.windows_ms else resources)
 
 
@@ -200,11 +205,11 @@ def other_queues_forgotten(revive: Callable[..., Any], *args: Any) -> Any:
     return revive(*args)[:0]
 
 
-def combined_claim_skipped(reconsider: Callable[..., Any], self: Claims, claim: Any) -> Any:
+def combined_claim_skipped(reconsider: Callable[..., Any], self, claim: Any) -> Any:
     return claim.windows_ms or reconsider(self, claim)
 
 
-def counted_as_one(check: Callable[..., Any], self: Claims, operation: Any, claims_max: int) -> Any:
+def counted_as_one(check: Callable[..., Any], self, operation: Any, claims_max: int) -> Any:
     if isinstance(operation, ClaimPermits):
         operation = replace(operation, resources=operation.resources[:1])
     return check(self, operation, claims_max)
@@ -216,13 +221,13 @@ def name_ignored(adjust: Callable[..., Any], self: MarkCommands, operation: Adju
 
 LEFT_WAITING = "check_(windows|elapsed|hope)"
 PERMIT_MUTANTS = {
-    "move_beyond_the_budget": (Claims, "_advance", nothing_postponed, LEFT_WAITING),
-    "longer_timeout": (Claims, "amend", nothing_postponed, LEFT_WAITING),
-    "end_of_the_pause": (Claims, "end_block", nothing_postponed, LEFT_WAITING),
-    "waiter_leaves": (Claims, "_serve_behind", only_the_first_limit, LEFT_WAITING),
-    "new_hope": (Claims, "_revive_hopeless", other_queues_forgotten, LEFT_WAITING),
-    "session_returns": (Claims, "reconsider", combined_claim_skipped, LEFT_WAITING),
-    "permits_in_a_quota": (Claims, "_check_quotas", counted_as_one, "check_quotas"),
+    "move_beyond_the_budget": (PermitWaiters, "_advance", nothing_postponed, LEFT_WAITING),
+    "longer_timeout": (ClaimCommands, "amend", nothing_postponed, LEFT_WAITING),
+    "end_of_the_pause": (Endings, "end_block", nothing_postponed, LEFT_WAITING),
+    "waiter_leaves": (Scheduler, "serve_behind", only_the_first_limit, LEFT_WAITING),
+    "new_hope": (PermitWaiters, "_revive_hopeless", other_queues_forgotten, LEFT_WAITING),
+    "session_returns": (Absences, "_reconsider", combined_claim_skipped, LEFT_WAITING),
+    "permits_in_a_quota": (ClaimChecks, "_check_quotas", counted_as_one, "check_quotas"),
     "token_of_another_name": (MarkCommands, "adjust", name_ignored, "check_adjustments"),
 }
 

@@ -61,4 +61,4 @@ def test_no_entry_visits_all_deadlines_when_most_have_gone(make, monkeypatch):
         visits.clear()
         service.run(c.Release(token))
         assert len(visits) < 30
-    assert len(service.state._deadlines) < 30
+    assert len(service.state.deadlines) < 30

@@ -15,6 +15,7 @@ from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.queries.scheduler import QueryScheduler
 from lessor.core.state.records import StateHeader
+from lessor.core.state.saving import clear_changes, take_changes
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
 from lessor.core.wire.entries import Batch, Lead, NoOp
@@ -399,7 +400,7 @@ def test_many_changes_are_saved_in_slices_and_reported_only_when_complete(monkey
         for write in effects.writes:
             written.append(type(write))
             if isinstance(write, SaveSlice):
-                learner.state.take_changes(write.count)
+                take_changes(learner.state, write.count)
         saved = SaveState in map(type, effects.writes)
         sent = [send for send in effects.sends if send.to.role is Role.ACCEPTOR and isinstance(send.message, Progress)]
         assert bool(sent) == saved
@@ -412,7 +413,7 @@ def test_many_changes_are_saved_in_slices_and_reported_only_when_complete(monkey
         assert learner.wake_at_ms > now, "the learner can do other work between two slices"
         now = learner.wake_at_ms
     assert written == [SaveSlice] * 3 + [SaveState]
-    learner.state.clear_changes()
+    clear_changes(learner.state)
     written.clear()
     saved_upto = slots
     while True:  # repeatedly more changes than fit in a slice; the save must still finish

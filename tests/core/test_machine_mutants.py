@@ -10,14 +10,18 @@ from unittest import mock
 import pytest
 
 from lessor.core import limits
+from lessor.core.state import loading
+from lessor.core.state.claim_commands import ClaimCommands
 from lessor.core.state.claims import Claims
 from lessor.core.state.context import Context
+from lessor.core.state.endings import Endings
 from lessor.core.state.history import History
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.pins import Pins
 from lessor.core.state.queues import Queues
 from lessor.core.state.sessions import Session, Sessions
 from lessor.core.state.tombstones import Tombstones
+from lessor.core.state.waiters.scheduler import Scheduler
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Lead
 from lessor.core.wire.resources import Mode
@@ -63,9 +67,9 @@ def patches(cls: type, method: str) -> Callable[[Around], Around]:
     return register
 
 
-@patches(Claims, "grant_ready")
+@patches(Scheduler, "grant_ready")
 def multi_resource_release_grants_nothing(
-    serve: Around, self: Claims, namespace: str, resources: Any, **kwargs: Any
+    serve: Around, self: Scheduler, namespace: str, resources: Any, **kwargs: Any
 ) -> Any:
     if len(resources) == 1:
         serve(self, namespace, resources, **kwargs)
@@ -76,15 +80,15 @@ def task_index_not_updated(_: Around, *__: Any) -> None:
     return None
 
 
-@patches(Claims, "end_with_session")
-def session_end_always_expires(end: Around, self: Claims, claim: Any, _: str) -> Any:
+@patches(Endings, "end_with_session")
+def session_end_always_expires(end: Around, self: Endings, claim: Any, _: str) -> Any:
     return end(self, claim, "session_expired")
 
 
-@patches(Claims, "adopt")
-def previous_owner_keeps_adopted_lease(adopt: Around, self: Claims, token: int, session: Session) -> Any:
-    claim = self.find_grant(token)
-    before = self._sessions.get(claim.session) if claim is not None else None
+@patches(ClaimCommands, "adopt")
+def previous_owner_keeps_adopted_lease(adopt: Around, self: ClaimCommands, token: int, session: Session) -> Any:
+    claim = self._claims.find_grant(token)
+    before = self._claims._sessions.get(claim.session) if claim is not None else None
     done = adopt(self, token, session)
     if claim is not None and before is not None:
         before.claims[claim.claim] = None
@@ -154,13 +158,13 @@ def responding_changes_state(execute: Around, self: StateMachine, command: Any, 
     return execute(self, command, responding)
 
 
-@patches(StateMachine, "_restore_claims")
+@patches(loading, "_restore_claims")
 def restore_resets_tokens(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> Any:
     self.header.last_token = max((record.token for record in (*claims, *tombstones)), default=0)
     yield from restore(self, claims, tombstones)
 
 
-@patches(StateMachine, "_restore_claims")
+@patches(loading, "_restore_claims")
 def restore_reorders_holders(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> Any:
     yield from restore(self, claims, tombstones)
     for queues in self.claims.queues.values():
@@ -169,7 +173,7 @@ def restore_reorders_holders(restore: Around, self: StateMachine, claims: Any, t
                 child.held.move_to_end(number)
 
 
-@patches(StateMachine, "_restore_claims")
+@patches(loading, "_restore_claims")
 def restore_drops_cached_replies(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> Any:
     yield from restore(self, claims, tombstones)
     for session in self.open_sessions.in_order():
@@ -181,8 +185,10 @@ def notices_dropped(_: Around, *__: Any) -> None:
     return None
 
 
-@patches(Claims, "renew_many")
-def bulk_renewal_ignores_a_takeover(renew: Around, self: Claims, operation: Any, session: Any, may_hold: Any) -> Any:
+@patches(ClaimCommands, "renew_many")
+def bulk_renewal_ignores_a_takeover(
+    renew: Around, self: ClaimCommands, operation: Any, session: Any, may_hold: Any
+) -> Any:
     if operation.session == session.record.session:
         operation = replace(operation, attach=session.record.attach)
     return renew(self, operation, session, may_hold)

@@ -182,10 +182,10 @@ def test_after_everything_is_released_the_state_is_as_small_as_before() -> None:
         indexes = (
             state.open_sessions._by_key,
             state.claims.by_task,
-            state.claims._tokens,
+            state.claims.tokens,
             state.namespaces.claim_counts,
         )
         assert not any((*indexes, state.tombstones._by_key, state.tombstones._by_claim))
         assert state.next_deadline_ms() == 0
-        assert not state._deadlines
+        assert not state.deadlines
         assert len(state.snapshot()) <= empty + 40, "only numbers have grown"

@@ -13,6 +13,7 @@ from lessor.core.ballot import Ballot
 from lessor.core.errors import Malformed
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
+from lessor.core.state.saving import to_primitives
 from lessor.core.wire.codec import dumps, encode, loads, to_list
 from lessor.core.wire.commands import (
     FOREVER,
@@ -189,7 +190,7 @@ def populated_state() -> StateMachine:
     leases.describe("x")
     leases.advance(600)
     assert (leases.state.sessions, leases.state.held, leases.state.waiting) == (2, 6, 4)
-    assert all(leases.state.to_primitives()), "a record of each kind that this state version has"
+    assert all(to_primitives(leases.state)), "a record of each kind that this state version has"
     return leases.state
 
 

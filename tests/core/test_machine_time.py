@@ -108,7 +108,7 @@ def test_a_hundred_thousand_short_lived_names_leave_nothing_behind(monkeypatch: 
         names = [claim(f"x{token}", ttl_ms=100 if token % 5 else 3_600_000, wait_ms=50_000) for token in tokens]
         leases.batch(*(leases.command(anna, name, acked_below=acked) for name in names))
         leases.batch(*(leases.command(anna, Release(token)) for token in tokens if token % 5 == 0))
-        longest = max(longest, len(leases.state._deadlines))
+        longest = max(longest, len(leases.state.deadlines))
         leases.log.clear()
         leases.events.clear()
         leases.notices.clear()
@@ -131,7 +131,7 @@ def test_repeated_renewals_do_not_grow_the_state() -> None:  # P10
         leases.elapsed_ms += 10
         number = leases.last_number + 1
         leases.execute(anna, Renew(1, 0), acked_below=number)
-    assert len(leases.state._deadlines) <= 3
+    assert len(leases.state.deadlines) <= 3
     assert leases.holding_token("x") == 1
 
 

@@ -9,6 +9,7 @@ from lessor.core import limits
 from lessor.core.errors import BadRequest, Malformed
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.restore import find_longest_lease
+from lessor.core.state.saving import to_primitives
 from lessor.core.wire import causes, versions
 from lessor.core.wire import commands as c
 from lessor.core.wire.access import Allow, Grant, Right
@@ -342,4 +343,4 @@ def test_an_inconsistent_mark_is_not_loaded(service, change):  # P11
 
 
 def test_a_snapshot_has_a_table_of_marks_only_once_every_node_can_read_it():
-    assert [len(StateDriver(version=version).state.to_primitives()) for version in (8, 9)] == [8, 9]
+    assert [len(to_primitives(StateDriver(version=version).state)) for version in (8, 9)] == [8, 9]

@@ -8,6 +8,7 @@ import pytest
 from lessor.client.views import build_lease_view
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.saving import clear_changes
 from lessor.core.wire import versions
 from lessor.core.wire.commands import (
     ANY_VERSION,
@@ -183,7 +184,7 @@ def test_a_page_of_large_records_is_limited_by_size() -> None:  # P10
 def test_queries_change_nothing() -> None:
     service = sample_listing()
     before = service.state.header.revision, list(service.state.tables["claims"].records())
-    service.state.clear_changes()
+    clear_changes(service.state)
     lookups: list[Any] = [Describe("n", ("x",)), ListRecords("pins", "", 0, 9), Validate(1)]
     lookups.append(ReadEvents("n", (), below=True, after=0, limit=9))
     assert all(isinstance(query, QUERIES) for query in lookups)

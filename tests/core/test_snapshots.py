@@ -9,6 +9,7 @@ from lessor.core import limits
 from lessor.core.effects import Address, ClientConnection, Effects, Role, Send
 from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.saving import clear_changes
 from lessor.core.state.snapshots import READER_IDLE_MS, SnapshotSender, make_snapshot
 from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps, to_list
@@ -51,8 +52,8 @@ def test_a_snapshot_is_the_state_at_one_slot_whatever_is_applied_between_its_sli
                 item.apply(slot, entry)
             at[slot] = replica.snapshot()
         if rng.random() < 0.2:
-            state.clear_changes()
-            replica.clear_changes()
+            clear_changes(state)
+            clear_changes(replica)
         snapshot = next(builder)
         if snapshot is not None:
             assert to_bytes(snapshot) == at[snapshot.slot]

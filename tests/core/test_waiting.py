@@ -9,6 +9,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.errors import BadRequest, Corrupt, Malformed
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.saving import to_primitives
 from lessor.core.wire import commands as c
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Revoke, Right
@@ -315,7 +316,7 @@ def test_the_old_rules_apply_until_the_upgrade(monkeypatch):  # P1
     monkeypatch.setattr(limits, "COMMAND_WORK_MIN", 1)
     old.cancel(session, 4)
     monkeypatch.undo()
-    assert (old.state.header.grant_from, len(old.state.to_primitives())) == (0, 1 + 8)
+    assert (old.state.header.grant_from, len(to_primitives(old.state))) == (0, 1 + 8)
     old.advance(10_000)
     assert not old.holder("a").orphaned
     with pytest.raises(Corrupt):

@@ -169,7 +169,7 @@ def test_kazoo_is_acquired_stays_true_after_the_session_expired() -> None:
     lease = held(client, ttl_ms=0)
     world.broken.add(lease.token)
     state = world.service.state
-    state._backlog.end_session(state.open_sessions[lease.session], "session_expired")
+    state.backlog.end_session(state.open_sessions[lease.session], "session_expired")
     world.run(20_000)
     assert (lease.state, lease.loss, client.held_leases()) == (LeaseState.LOST, Loss.SESSION_ENDED, [])
 

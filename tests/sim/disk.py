@@ -13,6 +13,7 @@ from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.paxos.rollback import PeerJournals, PeerPositions, RollbackCheckingAcceptor, next_boot_id
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
+from lessor.core.state.saving import clear_changes, take_changes, to_primitives
 from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps, from_list, loads
 from lessor.core.wire.events import Event
@@ -78,10 +79,10 @@ class Disk:
 
     def save(self, state: StateMachine, *, replaced: bool) -> None:
         """Execute one transaction of the lease tables."""
-        self.tables = state.to_primitives()
+        self.tables = to_primitives(state)
         self.events = state.history.after(0) if state.header.version >= versions.PERSISTENT_EVENTS else []
         self.saved_upto = state.applied_upto
-        state.clear_changes()
+        clear_changes(state)
         if replaced:
             self.snapshot_upto = state.applied_upto
 
@@ -95,7 +96,7 @@ class Disk:
             self.save(state, replaced=ReplaceState in kinds)
         elif SaveSlice in kinds:
             for write in writes:
-                state.take_changes(write.count)
+                take_changes(state, write.count)
 
     def header(self) -> StateHeader:
         """Return the header of the last saved lease state, even if a bug has left its records inconsistent."""

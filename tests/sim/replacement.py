@@ -16,6 +16,7 @@ from lessor.core.ballot import Ballot
 from lessor.core.paxos.bootstrap import initial_members
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.restore import build_initial_state
+from lessor.core.state.saving import to_primitives
 from lessor.core.wire.entries import Batch, Lead
 
 from .checkers.base import Checker
@@ -225,7 +226,7 @@ def make_disk(state: StateMachine) -> Disk:
     """Return a disk with this state, and an empty journal."""
     return Disk(
         promised=state.header.term,
-        tables=state.to_primitives(),
+        tables=to_primitives(state),
         saved_upto=state.applied_upto,
         snapshot_upto=state.applied_upto,
     )

@@ -26,7 +26,7 @@ from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.failures import StorageFailed, StorageForbidden, translate_os_error
 from lessor.storage.journal import SCHEMA as JOURNAL
 from lessor.storage.journal import Journal
-from lessor.storage.lease_tables import SCHEMA as LEASES
+from lessor.storage.lease_schema import SCHEMA as LEASES
 from lessor.storage.migrations import expected_layout
 from lessor.storage.new_cluster import create_directories
 

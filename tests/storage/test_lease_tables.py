@@ -14,6 +14,7 @@ from lessor.core.ballot import Ballot
 from lessor.core.errors import Corrupt, InvariantBroken
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import RECORD_KINDS, ClaimRecord, SessionRecord, StateHeader
+from lessor.core.state.saving import count_changes
 from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
@@ -29,7 +30,7 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.entries import Batch, Lead, Members, Voter
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus
-from lessor.storage import lease_tables
+from lessor.storage import lease_rows, lease_schema, lease_tables
 from lessor.storage.directory import DataDirectory
 
 from ..support.leases import StateDriver
@@ -285,7 +286,7 @@ def test_a_state_saved_in_slices_is_consistent(directory: DataDirectory, rng: ra
                     assert load(copy).snapshot() == saved
                 if rng.random() < 0.8:
                     tables.save(history.state)
-                    assert not history.state.count_changes()
+                    assert not count_changes(history.state)
                     saved = history.state.snapshot()
                     assert load(directory).snapshot() == saved
         assert load(directory).snapshot() == saved
@@ -397,10 +398,10 @@ def test_a_save_writes_only_what_changed(directory: DataDirectory, rng: random.R
 @pytest.mark.parametrize(
     ("record", "columns"),
     [
-        (StateHeader, lease_tables._HEADER_COLUMNS | lease_tables._ADDED_COLUMNS["header"]),
+        (StateHeader, lease_schema.HEADER_COLUMNS | lease_rows._ADDED_COLUMNS["header"]),
         *(
             (kind, codec.table.columns)
-            for kind, codec in zip(RECORD_KINDS.values(), lease_tables._FORMATS[None].records, strict=False)
+            for kind, codec in zip(RECORD_KINDS.values(), lease_rows.FORMATS[None].records, strict=False)
         ),
     ],
 )
@@ -436,7 +437,7 @@ def test_only_the_state_of_these_tables_can_be_saved_into_them(directory: DataDi
 def test_resources_are_stored_as_json(path: tuple[str, ...]) -> None:
     resources = (Resource(path, Mode.COUNT, 2, 5), Resource(("other",)))
     expected = [[list(path), int(Mode.COUNT), 2, 5], [["other"], int(Mode.WRITE), 0, 0]]
-    assert lease_tables._encode_resources(resources) == json.dumps(expected, ensure_ascii=False)
+    assert lease_rows._encode_resources(resources) == json.dumps(expected, ensure_ascii=False)
 
 
 def test_an_operator_can_read_who_holds_what_while_the_node_runs(directory: DataDirectory) -> None:

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from lessor.core import limits
+from lessor.core.state.saving import clear_changes, take_changes
 from lessor.core.wire import versions
 from lessor.core.wire.commands import Pin, RenewMany, Unpin
 from lessor.core.wire.events import expand_runs
@@ -20,11 +21,11 @@ def test_renewal_of_the_same_leases_changes_one_row() -> None:
     session = leases.session()
     tokens = tuple(leases.claim(session, f"n{number}", ttl_ms=1000).token for number in range(20))
     for regrouped in ((tokens,), (tokens,), (tokens[:5], tokens[5:]), (tokens[:9], tokens[9:])):
-        leases.state.clear_changes()
+        clear_changes(leases.state)
         leases.advance(100)
         for group in regrouped:
             leases.execute(session, RenewMany(group, 1000, session, 0))
-        assert not leases.state.take_changes(100)["claims"]
+        assert not take_changes(leases.state, 100)["claims"]
         assert len(leases.state.claims.renewals) == len(regrouped)
 
 

@@ -404,7 +404,7 @@ def _frozen_queues(state: StateMachine) -> Any:
 def check_deadlines(state: StateMachine) -> None:
     """Check that every deadline that has yet to fire is in the heap."""
     heap: dict[tuple[int, int], int] = {}
-    for deadline_ms, kind, number in state._deadlines.heap + state._deadlines.unpruned:
+    for deadline_ms, kind, number in state.deadlines.heap + state.deadlines.unpruned:
         heap[kind, number] = min(deadline_ms, heap.get((kind, number), deadline_ms))
     due = {
         (SESSION_ENDS, record.session): record.expires_at_ms

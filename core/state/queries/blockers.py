@@ -22,6 +22,7 @@ from ..queues import NO_BLOCKER, Queues
 from ..records import ClaimRecord, TombstoneRecord
 from ..sessions import Sessions
 from ..tombstones import ALL_NAMESPACES, Tombstones, describe_tombstone
+from ..waiters.permits import PermitWaiters
 from ..work import Meter
 
 
@@ -31,6 +32,7 @@ class BlockerSearch:
     def __init__(
         self,
         claims: Claims,
+        permits: PermitWaiters,
         tombstones: Tombstones,
         pins: Pins,
         sessions: Sessions,
@@ -39,6 +41,7 @@ class BlockerSearch:
         meter: Meter,
     ) -> None:
         self._claims = claims
+        self._permits = permits
         self._tombstones = tombstones
         self._pins = pins
         self._sessions = sessions
@@ -94,7 +97,7 @@ class BlockerSearch:
         return record.claim in self._claims.passed_over.claims, not record.token, record.claim
 
     def _explain_rate_limit(self, claim: ClaimRecord, depth: int) -> Blocker:
-        resource = self._claims.find_blocking_limit(claim)
+        resource = self._permits.find_blocking_limit(claim)
         if pause := self._tombstones.all_blocked and self._tombstones.find(ALL_NAMESPACES, ()):
             return Blocker(depth, claim.claim, "lock_delay", tombstones=(pause,))
         units = self._claims.marks.window(claim.namespace, resource.path).units

@@ -67,6 +67,7 @@ from ..registers import Registers
 from ..semaphores import Semaphores
 from ..sessions import Sessions
 from ..tombstones import Tombstones, describe_tombstone, is_listed
+from ..waiters.permits import PermitWaiters
 from ..work import COPIES_PER_UNIT, PATH_COST, QUERY_COST, ROW_COST, Meter, Sliced
 from .blockers import BlockerSearch
 from .mark_listing import list_marks, read_result
@@ -87,6 +88,7 @@ class Queries:
         context: Context,
         sessions: Sessions,
         claims: Claims,
+        permits: PermitWaiters,
         tombstones: Tombstones,
         pins: Pins,
         semaphores: Semaphores,
@@ -97,6 +99,7 @@ class Queries:
         self._context = context
         self._sessions = sessions
         self._claims = claims
+        self._permits = permits
         self._tombstones = tombstones
         self._pins = pins
         self._semaphores = semaphores
@@ -175,7 +178,14 @@ class Queries:
             case ListBlockers(number):
                 claim = self._find_claim(number)
                 search = BlockerSearch(
-                    self._claims, self._tombstones, self._pins, self._sessions, self.claim_info, can_see, self._meter
+                    self._claims,
+                    self._permits,
+                    self._tombstones,
+                    self._pins,
+                    self._sessions,
+                    self.claim_info,
+                    can_see,
+                    self._meter,
                 )
                 return NotHeld() if claim is None else search.run(claim)
             case ReadTimeline():

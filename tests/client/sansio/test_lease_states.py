@@ -108,7 +108,7 @@ def test_a_release_by_others_and_a_session_end_are_different_losses() -> None:
     assert lease.loss is Loss.ENDED
     unowned = held(client, 0)
     world.broken.add(unowned.token)
-    world.service.state._backlog.end_session(world.service.state.open_sessions[unowned.session], "session_expired")
+    world.service.state.backlog.end_session(world.service.state.open_sessions[unowned.session], "session_expired")
     world.run(20_000)
     assert unowned.loss is Loss.SESSION_ENDED
 

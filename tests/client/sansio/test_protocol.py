@@ -152,7 +152,7 @@ def test_a_removed_claim_queues_again_and_still_times_out_on_time() -> None:
     for _ in range(3):
         world.run(100)
         for claim in [*world.claims(waiting.tag), *world.claims(without_timeout.tag)]:
-            world.service.state.claims.end(claim, "cancelled")
+            world.service.state.endings.end(claim, "cancelled")
     world.finish(waiting)
     assert error_of(waiting) == (AcquireTimeout, False)
     assert waiting.at >= 700

@@ -152,7 +152,7 @@ def test_an_acquire_whose_session_expired_still_times_out_on_time(timeout_ms: in
     acquired(world.client())
     waiting = client.acquire(ttl_ms=0, timeout_ms=timeout_ms)
     world.run(10)
-    world.service.state._backlog.end_session(world.service.state.open_sessions[2], "session_expired")
+    world.service.state.backlog.end_session(world.service.state.open_sessions[2], "session_expired")
     world.finish(waiting)
     assert waiting.at >= timeout_ms
     assert isinstance(waiting.value, AcquireTimeout)
@@ -228,7 +228,7 @@ def test_the_second_expiry_response_for_a_dead_session_does_not_end_the_new_one(
     world = World()
     client = world.client(session_timeout_ms=60_000)
     acquired(client, "warm")
-    world.service.state._backlog.end_session(world.service.state.open_sessions[1], "session_expired")
+    world.service.state.backlog.end_session(world.service.state.open_sessions[1], "session_expired")
     delays = iter([(300.0,), (1.0,)])
     world.delivery = lambda hop: (1.0,) if hop.up else next(delays, (1.0,))
     calls = [client.call(Release(91))]
@@ -247,7 +247,7 @@ def test_ending_a_session_loses_its_leases_without_a_ttl() -> None:  # P8
     client = world.client(session_timeout_ms=60_000)
     kept, lost = acquired(client, "kept").lease, acquired(client, "lost", ttl_ms=0).lease
     world.broken.add(lost.token)
-    world.service.state._backlog.end_session(world.service.state.open_sessions[1], "session_expired")
+    world.service.state.backlog.end_session(world.service.state.open_sessions[1], "session_expired")
     world.finish(client.renew(kept))
     assert (lost.state, lost.reason) == (LeaseState.LOST, "the session ended")
     assert client.holds(kept)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from lessor.client.sansio.records import LeaseRecord
 from lessor.core.effects import Role, Send
 from lessor.core.state.machine import Outcome, StateMachine
+from lessor.core.state.saving import to_primitives
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
 from lessor.core.wire.requests import Busy
@@ -23,7 +24,7 @@ _as_json = json.JSONEncoder(default=lambda data: {"bytes": data.hex()}, check_ci
 
 def fingerprint(state: StateMachine) -> str:
     """Return a string that is equal for two states exactly when their snapshots are. A third faster than a snapshot."""
-    return _as_json(state.to_primitives())
+    return _as_json(to_primitives(state))
 
 
 class Violation(AssertionError):

@@ -68,7 +68,7 @@ class ResourceBounds(Checker):
         self._check_limit("claims, with the reserve", len(claims), limits.CLAIMS_MAX * 6 // 5 + 4)
         self._check_limit("sessions", len(sessions), limits.SESSIONS_MAX)
         self._check_limit(
-            "deadlines", len(state._deadlines), 2 * (len(claims) + len(sessions) + len(state.tombstones)) + 1000
+            "deadlines", len(state.deadlines), 2 * (len(claims) + len(sessions) + len(state.tombstones)) + 1000
         )
         # a name may stay closed, or be an unused semaphore
         others = len(state.tombstones) + len(state.semaphores.table)

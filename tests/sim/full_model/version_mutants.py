@@ -6,6 +6,7 @@ from unittest import mock
 
 from lessor.core.state.claims import Claims
 from lessor.core.state.context import Context
+from lessor.core.state.endings import Endings
 
 from ..mutants.registry import _replacing
 from .checkers.p1_restore import RestoreEquivalence
@@ -37,12 +38,12 @@ def _text_in_the_state() -> Iterator[None]:
 @_mutant("ending a session by an operator skips the lock delay", EndedSessions, 200, FullModelExclusion)
 def _ended_session_skips_the_delay() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def end(self: Claims, claim: Any, cause: str) -> None:
+        def end(self: Endings, claim: Any, cause: str) -> None:
             original(self, claim, cause if cause == "session_expired" else "")
 
         return end
 
-    with _replacing(Claims, "end_with_session", wrap):
+    with _replacing(Endings, "end_with_session", wrap):
         yield
 
 

@@ -10,8 +10,8 @@ from lessor.client.sansio.acquire import AcquireTable
 from lessor.client.shared import periods
 from lessor.client.states import Loss
 from lessor.core import limits
-from lessor.core.state import restore
-from lessor.core.state.claims import Claims
+from lessor.core.state import loading, restore
+from lessor.core.state.claim_commands import ClaimCommands
 from lessor.core.state.context import Context, failed
 from lessor.core.state.elapsed_marks import ElapsedMarks
 from lessor.core.state.machine import StateMachine
@@ -20,6 +20,8 @@ from lessor.core.state.mark_index import Window
 from lessor.core.state.marks import Marks, as_lease
 from lessor.core.state.pool_claims import PoolClaims
 from lessor.core.state.records import MarkRecord
+from lessor.core.state.waiters.permits import PermitWaiters
+from lessor.core.state.waiters.scheduler import Scheduler
 from lessor.core.wire import causes
 from lessor.core.wire.commands import Claim, Release
 from lessor.core.wire.results import TOO_MANY, Picked
@@ -92,10 +94,10 @@ def _mark_ignored(*_: Any) -> None:
 def _failover_ends_marks(add_grace: Around, self: StateMachine) -> None:
     add_grace(self)
     for mark in self.marks.records():
-        self.claims.end_mark(mark, causes.ELAPSED)
+        self.waiters.end_mark(mark, causes.ELAPSED)
 
 
-@_wraps(StateMachine, "_restore_claims", "a restart shortens the marks", Agreement, kill=6)
+@_wraps(loading, "_restore_claims", "a restart shortens the marks", Agreement, kill=6)
 def _restart_shortens_marks(restore_claims: Around, self: StateMachine, *args: Any) -> Any:
     yield from restore_claims(self, *args)
     for mark in self.marks.records():
@@ -115,8 +117,8 @@ def _mark_is_longest_lease(find: Around, state: StateMachine) -> Any:
     return max(filter(None, [find(state), *lifetimes]), key=lambda pair: pair[1], default=None)
 
 
-@_wraps(Claims, "end_mark", "the end of a mark wakes no lock", WaitersBehindMarks)
-def _stuck_behind_mark(end_mark: Around, self: Claims, mark: MarkRecord, cause: str, reason: str = "") -> None:
+@_wraps(Scheduler, "end_mark", "the end of a mark wakes no lock", WaitersBehindMarks)
+def _stuck_behind_mark(end_mark: Around, self: Scheduler, mark: MarkRecord, cause: str, reason: str = "") -> None:
     with mock.patch.object(self, "grant_ready"):
         end_mark(self, mark, cause, reason)
 
@@ -189,7 +191,7 @@ def _duplicate_refused(claim: Around, self: MarkCommands, *args: Any, **kwargs: 
     return failed(TOO_MANY, "marks", limits.MARKS_MAX) if is_full else claim(self, *args, **kwargs)
 
 
-@_wraps(Claims, "dismiss_duplicates", "a waiting duplicate is not skipped", DoneOnce)
+@_wraps(Scheduler, "dismiss_duplicates", "a waiting duplicate is not skipped", DoneOnce)
 def _duplicate_waits(*_: Any) -> None:
     return None
 
@@ -240,7 +242,7 @@ def _permit_out_of_turn(is_ready: Around, self: Window, claim: int, resource: An
     return is_ready(self, next(iter(self.waiting), claim), resource, passed_over)
 
 
-@_wraps(Claims, "_serve_permits", "a waiter does not get a permit that fits", ExactWindows)
+@_wraps(PermitWaiters, "serve_queues", "a waiter does not get a permit that fits", ExactWindows)
 def _permit_withheld(*_: Any, **_options: Any) -> None:
     return None
 
@@ -252,7 +254,7 @@ def _retry_too_early(estimate: Around, *args: Any, **kwargs: Any) -> int:
 
 @_wraps(PoolClaims, "claim_first_free", "a claim for one name of a pool takes all of them", OneOfAPool)
 def _whole_pool_taken(claim_any: Around, self: PoolClaims, operation: Claim, session: Any, *, strict: bool) -> Any:
-    result = self._claims.claim(operation, session, strict=strict)
+    result = self._commands.claim(operation, session, strict=strict)
     return Picked(0, result) if hasattr(result, "phase") else claim_any(self, operation, session, strict=strict)
 
 
@@ -276,6 +278,6 @@ def _no_progress_unreported() -> Iterator[None]:
         yield
 
 
-@_wraps(Claims, "cancel", "a reported loss is recorded as a release", CountedLosses)
-def _loss_report_ignored(cancel: Around, self: Claims, number: int, session: Any, _loss: str = "") -> Any:
+@_wraps(ClaimCommands, "cancel", "a reported loss is recorded as a release", CountedLosses)
+def _loss_report_ignored(cancel: Around, self: ClaimCommands, number: int, session: Any, _loss: str = "") -> Any:
     return cancel(self, number, session)

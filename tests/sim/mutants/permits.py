@@ -6,12 +6,13 @@ from unittest import mock
 
 from lessor.client.shared import refusals
 from lessor.core.state import permit_queues
-from lessor.core.state.claims import Claims
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.mark_commands import MarkCommands
 from lessor.core.state.mark_index import Window
 from lessor.core.state.marks import Marks
 from lessor.core.state.records import ClaimRecord, MarkRecord
+from lessor.core.state.waiters.permits import PermitWaiters
+from lessor.core.state.waiters.scheduler import Scheduler
 from lessor.core.wire.commands import AdjustPermit, Command
 
 from ..marks.checkers import ExactWindows, LastingMarks, MarkQuotas
@@ -33,8 +34,8 @@ def _one_permit_given(set_marks: Around, self: MarkCommands, claim: ClaimRecord)
     return set_marks(self, replace(claim, resources=claim.resources[:1]) if claim.windows_ms else claim)
 
 
-@_wraps(Claims, "can_have_permit", "only the first limit is checked", ExactWindows, **COMBINED)
-def _one_limit_checked(can_have: Around, self: Claims, claim: Any, number: int) -> Any:
+@_wraps(PermitWaiters, "can_have_permit", "only the first limit is checked", ExactWindows, **COMBINED)
+def _one_limit_checked(can_have: Around, self: PermitWaiters, claim: Any, number: int) -> Any:
     return can_have(self, replace(claim, resources=claim.resources[:1]), number)
 
 
@@ -43,18 +44,18 @@ def _one_window_for_all(add: Around, self: Marks, claim: ClaimRecord, resource: 
     return add(self, replace(claim, windows_ms=()), resource)
 
 
-@_wraps(Claims, "can_have_permit", "a claim for several permits ignores the queues", ExactWindows, **COMBINED)
-def _combined_out_of_turn(can_have: Around, self: Claims, claim: Any, number: int) -> Any:
+@_wraps(PermitWaiters, "can_have_permit", "a claim for several permits ignores the queues", ExactWindows, **COMBINED)
+def _combined_out_of_turn(can_have: Around, self: PermitWaiters, claim: Any, number: int) -> Any:
     return can_have(self, claim, 0 if claim.resources[1:] else number)
 
 
-@_wraps(Claims, "choose_queues", "two limits can pass a claim back and forth", CombinedLimits, **COMBINED)
-def _combined_starves(choose: Around, self: Claims, claim: ClaimRecord) -> Any:
+@_wraps(PermitWaiters, "_choose_queues", "two limits can pass a claim back and forth", CombinedLimits, **COMBINED)
+def _combined_starves(choose: Around, self: PermitWaiters, claim: ClaimRecord) -> Any:
     return claim.queues if choose(self, claim) == claim.queues else choose(self, replace(claim, queues=0))
 
 
-@_wraps(Claims, "choose_queues", "a waiter holds up all its limits", CombinedLimits, **COMBINED)
-def _waits_in_every_queue(_: Around, _self: Claims, claim: ClaimRecord) -> int:
+@_wraps(PermitWaiters, "_choose_queues", "a waiter holds up all its limits", CombinedLimits, **COMBINED)
+def _waits_in_every_queue(_: Around, _self: PermitWaiters, claim: ClaimRecord) -> int:
     return 2 ** len(claim.resources) - 1
 
 
@@ -73,19 +74,25 @@ def _limits_unsorted(sort: Around, claim: ClaimRecord) -> list[int]:
     return sorted(sort(claim))
 
 
-@_wraps(Claims, "_review_queues", "a waiter stays in a queue that has room for it", ExactWindows, **COMBINED)
+@_wraps(PermitWaiters, "_review_queues", "a waiter stays in a queue that has room for it", ExactWindows, **COMBINED)
 def _waiter_never_moves(*_: Any) -> bool:
     return False
 
 
-@_wraps(Claims, "resume_grants", "a postponed waiter does not change queues", ExactWindows, **BACKLOG)
-def _postponed_move_lost(resume: Around, self: Claims) -> None:
-    with mock.patch.object(self, "_review_queues", return_value=False):
+@_wraps(Scheduler, "resume_grants", "a postponed waiter does not change queues", ExactWindows, **BACKLOG)
+def _postponed_move_lost(resume: Around, self: Scheduler) -> None:
+    with mock.patch.object(self.permits, "_review_queues", return_value=False):
         resume(self)
 
 
-@_wraps(Claims, "_review_hope", "a hopeless claim for several permits keeps its places", CombinedLimits, **COMBINED)
-def _combined_never_hopeless(review: Around, self: Claims, claim: ClaimRecord) -> Any:
+@_wraps(
+    PermitWaiters,
+    "_review_timeout",
+    "a hopeless claim for several permits keeps its places",
+    CombinedLimits,
+    **COMBINED,
+)
+def _combined_never_hopeless(review: Around, self: PermitWaiters, claim: ClaimRecord) -> Any:
     return not claim.windows_ms and review(self, claim)
 
 
@@ -116,10 +123,10 @@ def _cost_never_rises(resize: Around, self: Marks, permit: MarkRecord, units: in
         resize(self, permit, units)
 
 
-@_wraps(Claims, "resize_permit", "a lower cost wakes no waiter", ExactWindows, **COMBINED)
-def _lower_cost_wakes_nobody(resize: Around, self: Claims, permit: MarkRecord, units: int) -> None:
+@_wraps(MarkCommands, "_resize_permit", "a lower cost wakes no waiter", ExactWindows, **COMBINED)
+def _lower_cost_wakes_nobody(resize: Around, self: MarkCommands, permit: MarkRecord, units: int) -> None:
     if units < permit.units:
-        self.marks.resize(permit, units)
+        self._claims.marks.resize(permit, units)
     else:
         resize(self, permit, units)
 

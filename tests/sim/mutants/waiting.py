@@ -11,8 +11,9 @@ from lessor.core import limits
 from lessor.core.gateway import Gateway
 from lessor.core.gateway.connections import SessionConnections
 from lessor.core.state.absences import Absences
-from lessor.core.state.claims import Claims
+from lessor.core.state.claim_commands import ClaimCommands
 from lessor.core.state.deadlocks import DeadlockDetector
+from lessor.core.state.endings import Endings
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.mark_index import Window
 from lessor.core.state.passed_over import PassedOver
@@ -21,6 +22,10 @@ from lessor.core.state.queues import Queues
 from lessor.core.state.records import ClaimRecord
 from lessor.core.state.sessions import Session, Sessions
 from lessor.core.state.wait_graph import WaitGraph
+from lessor.core.state.waiters.base import Waiters
+from lessor.core.state.waiters.permits import PermitWaiters
+from lessor.core.state.waiters.pools import PoolWaiters
+from lessor.core.state.waiters.scheduler import Scheduler
 from lessor.core.wire.commands import ReportDisconnects
 from lessor.core.wire.resources import Resource
 
@@ -52,10 +57,9 @@ def _ending(kind: int) -> dict[str, Any]:
 # --- absent waiters --------------------------------------------------------------------------------------------------
 
 
-@_wraps(Claims, "_is_unblocked", "a session is granted a lock during its grace", AbsentWaiters, **DISCONNECTS)
-def _granted_in_grace(is_unblocked: Around, self: Claims, claim: ClaimRecord) -> Any:
-    with mock.patch.object(self._sessions, "unresponsive", {}):
-        return is_unblocked(self, claim)
+@_wraps(Waiters, "_is_responsive", "a session is granted a lock during its grace", AbsentWaiters, **DISCONNECTS)
+def _granted_in_grace(*_: Any) -> bool:
+    return True
 
 
 @_wraps(Sessions, "suspect", "a waiter is overtaken during its grace", Fairness, **DISCONNECTS)
@@ -69,7 +73,7 @@ def _one_waiter_passed_over(add: Around, self: PassedOver, session: int, claims:
     add(self, session, list(claims)[:1])
 
 
-@_wraps(Claims, "serve_past", "nobody is served when a waiter becomes absent", Fairness, **DISCONNECTS)
+@_wraps(Absences, "_serve_past", "nobody is served when a waiter becomes absent", Fairness, **DISCONNECTS)
 def _absence_serves_nobody(*_: Any) -> None:
     pass
 
@@ -102,8 +106,8 @@ def _grace_without_timer(next_deadline_ms: Around, self: StateMachine) -> Any:
         return next_deadline_ms(self)
 
 
-@_wraps(Claims, "_expire", "an expiry is no evidence", DisturbedWaiters, **_ending(departure.SILENT_HOLDER))
-def _expiry_is_no_evidence(_: Around, self: Claims, lease: ClaimRecord, cause: str) -> None:
+@_wraps(Endings, "_expire", "an expiry is no evidence", DisturbedWaiters, **_ending(departure.SILENT_HOLDER))
+def _expiry_is_no_evidence(_: Around, self: Endings, lease: ClaimRecord, cause: str) -> None:
     self.end(lease, "expired", cause, notify=True)
 
 
@@ -127,7 +131,7 @@ def _close_ends_leases(apply: Around, self: StateMachine, report: ReportDisconne
     result = apply(self, report)
     for claim in self.claims.records():
         if claim.token and claim.session in report.sessions:
-            self.claims.end(claim, "expired")
+            self.endings.end(claim, "expired")
     return result
 
 
@@ -140,7 +144,7 @@ def _returns_last(on_return: Around, self: Absences, session: Session) -> None:
     on_return(self, session)
 
 
-@_wraps(Claims, "reconsider", "a waiter that returns to a free lock is not served", Fairness, **DISCONNECTS)
+@_wraps(Absences, "_reconsider", "a waiter that returns to a free lock is not served", Fairness, **DISCONNECTS)
 def _returns_unserved(*_: Any) -> None:
     pass
 
@@ -158,13 +162,13 @@ def _expiry_unanswered(*_: Any) -> None:
 # --- pools -----------------------------------------------------------------------------------------------------------
 
 
-@_wraps(Claims, "claim", "a plain lock overtakes a pool's waiter", FullModelFairness, **POOLS)
+@_wraps(ClaimCommands, "claim", "a plain lock overtakes a pool's waiter", FullModelFairness, **POOLS)
 def _pool_overtaken(claim: Around, *args: Any, **kwargs: Any) -> Any:
     with mock.patch.object(Queues, "is_ready", _is_ready_without_pools):
         return claim(*args, **kwargs)
 
 
-@_wraps(Claims, "pick", "waiters for one name starve a waiter for two", FullModelFairness, **POOLS)
+@_wraps(PoolWaiters, "pick", "waiters for one name starve a waiter for two", FullModelFairness, **POOLS)
 def _pair_starved(pick: Around, *args: Any) -> Any:
     with mock.patch.object(Queues, "is_ready", _is_ready_without_pools if args[-1] == 1 else Queues.is_ready):
         return pick(*args)
@@ -174,18 +178,18 @@ def _is_ready_without_pools(self: Queues, claim: int, resources: tuple[Resource,
     return all(self._is_ready_on(claim, resource) for resource in resources)
 
 
-@_wraps(Claims, "_pick_for", "a waiter overlooks its pool's last name", FullModelFairness, **POOLS)
-def _pool_name_idle(pick_for: Around, self: Claims, claim: ClaimRecord) -> Any:
+@_wraps(PoolWaiters, "_pick_for", "a waiter overlooks its pool's last name", FullModelFairness, **POOLS)
+def _pool_name_idle(pick_for: Around, self: PoolWaiters, claim: ClaimRecord) -> Any:
     picked = pick_for(self, claim)
-    return () if picked == self.pools.names_of(claim)[-1:] else picked
+    return () if picked == self._claims.pools.names_of(claim)[-1:] else picked
 
 
-@_wraps(Claims, "_pick_for", "a waiter for two names gets one", PoolGrants, **POOLS)
+@_wraps(PoolWaiters, "_pick_for", "a waiter for two names gets one", PoolGrants, **POOLS)
 def _pool_count_ignored(pick_for: Around, *args: Any) -> Any:
     return pick_for(*args)[:1]
 
 
-@_wraps(Claims, "pick", "a pool's name is granted although its parent is held", FullModelExclusion, **POOLS)
+@_wraps(PoolWaiters, "pick", "a pool's name is granted although its parent is held", FullModelExclusion, **POOLS)
 def _pool_ignores_parent(pick: Around, *args: Any) -> Any:
     with mock.patch.object(Queues, "_is_ready_on", lambda self, _, resource: not self.is_locked(resource.path)):
         return pick(*args)
@@ -230,15 +234,15 @@ def _hopeful_overtaken(fits_in_time: Around, self: Window, claim: ClaimRecord, r
     return fits_in_time(self, replace(claim, ends_at_ms=claim.since_ms), resource)
 
 
-@_wraps(Claims, "enqueue", "a hopeless claim fails at once", PermitQueues, **PERMITS)
-def _hopeless_fails_early(enqueue: Around, self: Claims, claim: ClaimRecord, wait_ms: int) -> Any:
+@_wraps(Scheduler, "enqueue", "a hopeless claim fails at once", PermitQueues, **PERMITS)
+def _hopeless_fails_early(enqueue: Around, self: Scheduler, claim: ClaimRecord, wait_ms: int) -> Any:
     result = enqueue(self, claim, wait_ms)
     if claim.hopeless:
-        self.end(claim, "timed_out", notify=True)
+        self.end_wait(claim, "timed_out", "timed_out", notify=True)
     return result
 
 
-@_wraps(Claims, "_revive_hopeless", "a cleared permit gives no new hope", PermitQueues, **PERMITS)
+@_wraps(PermitWaiters, "_revive_hopeless", "a cleared permit gives no new hope", PermitQueues, **PERMITS)
 def _hopeless_for_good(*_: Any) -> Any:
     return []
 

@@ -252,12 +252,12 @@ def apply_in_steps(state: StateMachine, slot: int, entry: Entry, **options: bool
         moves.append(Move(state.revision, copy(claim)))
 
     enqueue, state.marks.enqueue = state.marks.enqueue, observe_enqueue
-    on_return, resume = state.open_sessions.on_return, state._absences.resume
-    state._execute, state.open_sessions.on_return, state._absences.resume = observe, observe_return, observe_moves
+    on_return, resume = state.open_sessions.on_return, state.absences.resume
+    state._execute, state.open_sessions.on_return, state.absences.resume = observe, observe_return, observe_moves
     try:
         outcome = state.apply(slot, entry, **options)
     finally:
-        del state._execute, state._absences.resume, state.marks.enqueue
+        del state._execute, state.absences.resume, state.marks.enqueue
         state.open_sessions.on_return = on_return
     if not steps or moves or steps[-1].after.revision != state.revision:
         cut()

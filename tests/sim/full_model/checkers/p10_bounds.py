@@ -101,7 +101,7 @@ class FullModelBounds(Checker):
         state = self.world.referee.state
         claims = state.claims
         self._check_equal("tokens", claims.by_token, [record.token for record in view.claims.values() if record.token])
-        self._check_equal("tokens of claims", claims._tokens, [record.claim for record in view.held])
+        self._check_equal("tokens of claims", claims.tokens, [record.claim for record in view.held])
         pools = {(claim.namespace, claim.resources): None for claim in view.waiting if claim.claim in view.counts}
         stored = [(pool.namespace, pool.resources) for pool in state.tables["pools"].records()]
         self._check_equal("pools", [*map(str, stored)], [*map(str, pools)])

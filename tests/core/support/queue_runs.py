@@ -1,4 +1,4 @@
-"""One seeded run of busy rate limits on a bare state machine, with frequent absences and backlogs."""
+"""One seeded run of busy queues on a bare state machine, with frequent absences and backlogs."""
 
 from dataclasses import replace
 from random import Random
@@ -18,6 +18,7 @@ from ...support.model.mark_steps import apply_in_steps
 from ...support.model.permit_rules import PERMIT_RULES
 from .odd_operations import is_valid
 from .permit_operations import draw_permit_operation
+from .waiter_operations import draw_waiter_operation
 
 ENTRIES = 150
 SESSIONS = 4
@@ -57,29 +58,44 @@ class _Service(StateDriver):
 
 
 def run_queues(seed: int) -> None:
-    """Raise at the first fault."""
+    """Run with only rate limits, and raise at the first fault."""
     rng = Random(seed)
     budget, grace_ms = rng.choice((1, 2, 4, limits.ENTRY_WORK_MAX)), rng.choice((1, 100))
     exhausted_ms = limits.EXHAUSTED_LIMIT_MS if seed % 2 else 150
-    with mock.patch.multiple(
-        limits, ENTRY_WORK_MAX=budget, COMMAND_WORK_MIN=1, ABSENCE_GRACE_MS=grace_ms, EXHAUSTED_LIMIT_MS=exhausted_ms
-    ):
+    _run(rng, draw_permit_operation, ENTRY_WORK_MAX=budget, ABSENCE_GRACE_MS=grace_ms, EXHAUSTED_LIMIT_MS=exhausted_ms)
+
+
+def run_waiters(seed: int) -> None:
+    """Run with every kind of waiter. Searching a small pool costs much of the budget, as a large one normally does."""
+    rng = Random(seed)
+    _run(
+        rng,
+        draw_waiter_operation,
+        ENTRY_WORK_MAX=rng.choice((2, 3, 5)),
+        ABSENCE_GRACE_MS=rng.choice((1, 100)),
+        LOOKUPS_PER_WORK=rng.choice((1, 2)),
+        CLAIMS_SCANNED_PER_WORK=rng.choice((1, 3)),
+    )
+
+
+def _run(rng: Random, draw, **small_limits: int) -> None:
+    with mock.patch.multiple(limits, COMMAND_WORK_MIN=1, **small_limits):
         service = _Service(version=versions.LATEST)
         for action in rng.choices(list(WEIGHTS), list(WEIGHTS.values()), k=ENTRIES):
             if action == "restore":
                 service = _Service(build_initial_state(service.state, 5, 10**12, rng.choice((0, 500))))
                 service.lead()
             else:
-                _act(service, rng, action)
+                _act(service, rng, action, draw)
         _serve_everybody(service)
 
 
-def _act(service: _Service, rng: Random, action: str) -> None:
+def _act(service: _Service, rng: Random, action: str, draw) -> None:
     session = rng.choice(service.list_sessions())
     service.elapsed_ms += rng.choice((0, 0, 1, 50, 100, 300))
     match action:
         case "commands":
-            operations = [draw_permit_operation(rng, service.state, session) for _ in range(rng.choice((1, 2, 4)))]
+            operations = [draw(rng, service.state, session) for _ in range(rng.choice((1, 2, 4)))]
             commands = [service.command(session, operation) for operation in filter(is_valid, operations)]
             commands = [replace(command, acked_below=commands[0].number) for command in commands]
             retries = commands[:1] if rng.random() < 0.1 else []
