@@ -46,8 +46,8 @@ A lock (`waiters/locks.py`), which may also be a read lock, a semaphore or `once
 Any of several names (`waiters/pools.py`):
 
 1. `pool_claims.py` finds too few names free, and stores their list in `pools.py`. `join` appends the claim to the
-   pool's queue in `pool_index.py`, which counts as a place at every name. `wait_graph.py` allows for the choice when
-   it looks for a deadlock.
+   pool's queue in `pool_index.py`, which counts as a place at every name. The search for a deadlock allows for the
+   choice with `wait_graph.py`, unless `wait_cycles.py` can rule one out more cheaply.
 2. A release calls the same `Scheduler.grant_ready`, so locks and pools take turns in the order of their arrival.
 3. The claim `is_ready` if `pick` finds enough names. `serve` writes them into the claim, and grants it like a lock.
 

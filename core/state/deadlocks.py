@@ -22,6 +22,7 @@ from .claims import Claims
 from .context import Context
 from .records import ClaimRecord
 from .size import STRING_HEADER_BYTES
+from .wait_cycles import ForwardSearch, rule_out_backward
 from .wait_graph import Task, WaitGraph
 
 
@@ -41,6 +42,8 @@ class DeadlockDetector:
         oldest = itertools.islice(claims.by_task.get(origin, ()), limits.DEADLOCK_SEARCH_MAX)
         if not any(own.token and not self._is_ignored(own) for own in map(claims.by_number.__getitem__, oldest)):
             return None  # nobody can be waiting for a task that holds nothing
+        if rule_out_backward(claims, claim):
+            return None
         predecessors: dict[int, int] = {}
         visited: dict[tuple[int, int], None] = {}
         stack = [claim]
@@ -48,7 +51,7 @@ class DeadlockDetector:
         while stack and budget >= 0:
             waiter = stack.pop()
             if waiter.pool:
-                return self._find_with_pools(claim)
+                return None if ForwardSearch(claims, claim).rule_out() else self._find_with_pools(claim)
             blockers, cost = self._select_blockers(waiter, self._conflicts(waiter, waiter.resources), budget)
             budget -= cost
             for blocker in blockers:

@@ -129,14 +129,14 @@ class Endings:
     def before_pin_change(self, namespace: str, path: tuple[str, ...]) -> None:
         """Sweep a path's grants, since whether one outlives its session depends on the pins when the session ended."""
         queues = self._claims.queues.get(namespace)
-        for number in queues.claims_on(path) if self._claims.sweeps and queues is not None else ():
+        for number in queues.holders_on(path) if self._claims.sweeps and queues is not None else ():
             if (claim := self._claims.by_number.get(number)) is not None:
                 self.sweep_early(claim)
 
     def on_pinned(self, namespace: str, path: tuple[str, ...]) -> None:
         """Notify the holders of a path that it is now pinned."""
         queues = self._claims.queues.get(namespace)
-        for number in queues.claims_on(path) if queues is not None else ():
+        for number in queues.holders_on(path) if queues is not None else ():
             self._claims.notify_holder(self._claims.by_number.get(number))
 
     def on_unpinned(self, namespace: str, path: tuple[str, ...]) -> None:
@@ -144,7 +144,11 @@ class Endings:
 
         Immediate expiry is safe because a pin never extends the deadline that the holder relies on (P3).
         """
-        for number in self._claims.ensure_queues(namespace).claims_on(path):
+        queues = self._claims.ensure_queues(namespace)
+        holders = filter(None, map(self._claims.by_number.get, numbers := queues.holders_on(path)))
+        if any(0 < holder.ends_at_ms <= self._context.clock_ms for holder in holders):
+            numbers = queues.claims_on(path)  # an expiry turns waiters into holders
+        for number in numbers:
             claim = self._claims.by_number.get(number)
             if claim is None or not claim.token or self._pins.is_pinned(claim):
                 continue

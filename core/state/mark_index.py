@@ -4,7 +4,7 @@ Marks are kept out of the trie in `queues`. They concern only their exact name, 
 """
 
 import bisect
-from itertools import accumulate, islice, takewhile
+from itertools import accumulate, islice
 from operator import attrgetter
 from typing import Final
 
@@ -67,9 +67,6 @@ class Window:
     def is_ready(self, claim: int, resource: Resource, passed_over: PassedOver) -> bool:
         """Return whether a claim fits, and no earlier one is waiting (P7, P16). It does not have to be queued."""
         return passed_over.head(self.waiting) >= claim and self.units + resource.count <= resource.limit
-
-    def count_ahead(self, claim: int, count_max: int, passed_over: PassedOver) -> int:
-        return len(list(takewhile(claim.__gt__, passed_over.first(self.waiting, count_max))))
 
     def fits_in_time(self, claim: ClaimRecord, resource: Resource) -> tuple[bool, int]:
         """Return whether a waiter fits beside the permits that outlast its timeout, and how many were examined."""

@@ -4,13 +4,13 @@ Such claims stay in their queues, because moving them would make the next waiter
 this follows from the sessions' records. The shortlists differ between replicas, but never change a result (P1).
 """
 
-import heapq
 from collections.abc import Collection, Iterable
 from itertools import chain, filterfalse, islice, takewhile
 from typing import Any, Final
 
 from ..wire.codec import INT_MAX
 from .sorted_queue import ClaimQueue, Shortlist
+from .sorted_set import SortedSet
 
 SHORT_QUEUE: Final = 32
 """Searching this many waiters from the start costs about as much as updating a shortlist."""
@@ -51,34 +51,50 @@ class PassedOver:
             return first
         if len(queue) <= SHORT_QUEUE:
             return next(filterfalse(self.claims.__contains__, queue), INT_MAX)
-        heap = self._update_shortlist(queue)
-        while heap and (heap[0] in self.claims or heap[0] not in queue):
-            heapq.heappop(heap)
-        return heap[0] if heap else INT_MAX
+        shortlist = self._update_shortlist(queue)
+        while (number := shortlist.first()) is not None and (number in self.claims or number not in queue):
+            shortlist.discard(number)
+        return INT_MAX if number is None else number
 
     def first(self, queue: ClaimQueue[Any], count: int) -> Iterable[int]:
         """Like `head`, for up to `count` claims."""
         if not self.claims or not any(map(self.claims.__contains__, islice(queue, count))):
             return islice(queue, count)
-        heap = self._update_shortlist(queue)
-        found: dict[int, None] = {}
-        while heap and len(found) < count:
-            if (number := heapq.heappop(heap)) in queue and number not in self.claims:
-                found[number] = None
-        for number in found:
-            heapq.heappush(heap, number)
+        shortlist = self._update_shortlist(queue)
+        present = filter(queue.members().__contains__, filterfalse(self.claims.__contains__, shortlist))
+        found = dict.fromkeys(islice(present, count))
+        examined = takewhile(next(reversed(found)).__gt__, shortlist) if len(found) == count else shortlist
+        for number in list(filterfalse(found.__contains__, examined)):
+            shortlist.discard(number)
         return found
 
-    def _update_shortlist(self, queue: ClaimQueue[Any]) -> list[int]:
+    def count_ahead(self, claim: int, queues: Iterable[ClaimQueue[Any]], count_max: int) -> int:
+        """Return how many claims of these queues precede a claim and are not passed over, capped at `count_max`."""
+        remaining = (queue for queue in queues if next(iter(queue), claim) < claim)
+        leading = list(islice(remaining, 2))
+        if leading and not self.claims and (last := next(reversed(leading[0]))) <= claim:  # as when it has just joined
+            count = len(leading[0]) - (last == claim)
+            if len(leading) == 1 or count >= count_max:
+                return min(count, count_max)
+        ahead: dict[int, None] = {}
+        for queue in chain(leading, remaining):
+            ahead |= dict.fromkeys(takewhile(claim.__gt__, self.first(queue, count_max)))
+            if len(ahead) >= count_max:
+                return count_max
+        return len(ahead)
+
+    def _update_shortlist(self, queue: ClaimQueue[Any]) -> SortedSet:
         old = queue.shortlist
-        if old is None or old.generation != self._generation or len(old.heap) > 2 * len(queue):
-            heap = list(filterfalse(self.claims.__contains__, queue))  # a sorted list is a valid heap
+        if old is None or old.generation != self._generation or len(old.numbers) > 2 * len(queue):
+            numbers, added = SortedSet(), list(filterfalse(self.claims.__contains__, queue))
         else:
-            heap, appended = old.heap, takewhile(old.newest.__lt__, reversed(queue))
-            for number in chain(appended, filter(queue.__contains__, self._rejoined[old.rejoined :])):
-                heapq.heappush(heap, number)
-        queue.shortlist = Shortlist(heap, next(reversed(queue)), self._generation, len(self._rejoined))
-        return heap
+            numbers, appended = old.numbers, takewhile(old.newest.__lt__, reversed(queue))
+            rejoined = filter(queue.members().__contains__, self._rejoined[old.rejoined :])
+            added = sorted(dict.fromkeys(chain(appended, rejoined)))
+        if added:
+            numbers.update(added)
+        queue.shortlist = Shortlist(numbers, next(reversed(queue)), self._generation, len(self._rejoined))
+        return numbers
 
     def _discard_shortlists(self) -> None:
         self._generation += 1

@@ -302,10 +302,13 @@ class Queues:
             node = child
         return bool(node.held or node.below_held)
 
+    def holders_on(self, path: tuple[str, ...]) -> list[int]:
+        node = self._find(path)
+        return [] if node is None else list(node.held)
+
     def claims_on(self, path: tuple[str, ...]) -> list[int]:
         """Return the holders of this exact path, followed by its waiters."""
-        node = self._find(path)
-        return [*(() if node is None else node.held), *sorted(itertools.chain.from_iterable(self.queues_on(path)))]
+        return [*self.holders_on(path), *sorted(itertools.chain.from_iterable(self.queues_on(path)))]
 
     def first_claims_on(self, path: tuple[str, ...], count: int) -> tuple[list[int], int]:
         """Return the first `count` items of `claims_on`, and their total number, without copying the rest."""
@@ -347,6 +350,15 @@ class Queues:
         """Yield the waiting claims that overlap the path, possibly more than once."""
         return itertools.chain.from_iterable(self._overlapping_queues(path))
 
+    def waiters_behind(self, claim: int, resource: Resource) -> Iterator[int]:
+        """Yield the later waiters and all the observers that overlap a resource, and `NO_BLOCKER` for each queue."""
+        for queue in filter(None, self._overlapping_queues(resource.path)):
+            yield NO_BLOCKER
+            yield from itertools.takewhile(claim.__lt__, reversed(queue))
+        for observers in self.observer_queues((resource,)):
+            yield NO_BLOCKER
+            yield from observers
+
     def max_units_requested(self, path: tuple[str, ...]) -> int:
         """Return the largest number of units that a single waiter on this path has requested."""
         return max((item.count for queue in self.queues_on(path) for item in queue.values() if item), default=0)
@@ -381,21 +393,8 @@ class Queues:
 
     def count_ahead(self, claim: int, resources: tuple[Resource, ...], count_max: int) -> int:
         """Return the number of waiters ahead of a claim that are not passed over, capped at `count_max`."""
-        # Usually, a claim has just joined the end of a single queue.
-        if len(resources) == 1 and self._pools is None and not self._passed_over.claims:
-            queues = [*filter(None, self._overlapping_queues(resources[0].path))]
-            if len(queues) == 1 and next(reversed(queue := queues[0])) == claim:
-                return min(len(queue) - 1, count_max)
-        waiters: dict[int, None] = {}
-        for resource in resources:
-            for queue in self._overlapping_queues(resource.path):
-                for other in self._passed_over.first(queue, count_max):
-                    if other >= claim:
-                        break
-                    waiters[other] = None
-                    if len(waiters) >= count_max:
-                        return count_max
-        return len(waiters)
+        overlapping = itertools.chain.from_iterable([self._overlapping_queues(item.path) for item in resources])
+        return self._passed_over.count_ahead(claim, overlapping, count_max)
 
     def conflicts(self, claim: int, resource: Resource, own_pool: int = 0) -> Iterator[int]:
         """Yield the claims that block this one on a resource, and `NO_BLOCKER` for every other item examined.
@@ -423,7 +422,7 @@ class Queues:
             node: _Node | None = self._root
             for segment in resource.path:
                 assert node is not None
-                for holder, held_resource in node.held.items():
+                for holder, held_resource in node.held.items() if not is_reader or _is_held_exclusively(node) else ():
                     if not (is_reader and held_resource.mode == READ):
                         return holder
                 if self._head(node.waiting) < claim:
@@ -549,11 +548,11 @@ class Queues:
                     heads[head] = None
         return heads
 
-    def observer_candidates(self, resources: tuple[Resource, ...]) -> Iterator[int]:
-        """Yield the observers that may be affected when a grant on these resources ends."""
+    def observer_queues(self, resources: tuple[Resource, ...]) -> Iterator[ResourceByClaim]:
+        """Yield the observers of each path that may be affected when a grant on these resources ends."""
         for resource in resources if self.observer_count else ():
             for ancestor in self._ancestors(resource.path):
-                yield from ancestor.observers
+                yield ancestor.observers
             if (node := self._find(resource.path)) is not None:
                 yield from _observers(node)
 
@@ -760,10 +759,10 @@ def _is_held_exclusively(node: _Node) -> bool:
     return len(node.held) > node.shared
 
 
-def _observers(node: _Node) -> Iterator[int]:
-    yield from list(node.observers)
+def _observers(node: _Node) -> Iterator[ResourceByClaim]:
+    yield node.observers
     if node.below_observers:
-        for child in list(node.active.values()):
+        for child in node.active.values():
             yield from _observers(child)
 
 

@@ -1,7 +1,7 @@
 """Queues in the order of claim numbers."""
 
 from collections import OrderedDict
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Container, Iterator, MutableMapping
 from typing import NamedTuple, TypeVar
 
 from .sorted_set import SortedSet
@@ -12,7 +12,7 @@ V = TypeVar("V")
 class Shortlist(NamedTuple):
     """What `PassedOver` remembers about a long queue, so that it skips each absent waiter only once."""
 
-    heap: list[int]  # all the other waiters, and some that have since left or been passed over
+    numbers: SortedSet  # all the other waiters, and some that have since left or been passed over
     newest: int  # the last claim of the queue at that time
     generation: int
     rejoined: int  # how many of that generation's returns it includes
@@ -22,6 +22,9 @@ class AppendQueue(OrderedDict[int, V]):
     """A queue that claims join only at its end."""
 
     shortlist: Shortlist | None = None
+
+    def members(self) -> Container[int]:
+        return self
 
 
 class SortedQueue(MutableMapping[int, V]):
@@ -53,6 +56,10 @@ class SortedQueue(MutableMapping[int, V]):
     def __delitem__(self, number: int) -> None:
         del self._items[number]
         self._order.discard(number)
+
+    def members(self) -> Container[int]:
+        """Return a view whose lookups stay in C."""
+        return self._items
 
     @staticmethod
     def accepting(number: int, queue: "ClaimQueue[V]") -> "ClaimQueue[V]":

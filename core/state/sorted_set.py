@@ -21,6 +21,9 @@ class SortedSet:
     def __bool__(self) -> bool:
         return bool(self._chunks)
 
+    def __len__(self) -> int:
+        return sum(map(len, self._chunks))
+
     def __iter__(self) -> Iterator[int]:
         return chain.from_iterable(self._chunks)
 

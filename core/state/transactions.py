@@ -88,7 +88,7 @@ class Transactions:
 
     def _is_held_by(self, namespace: str, path: tuple[str, ...], holder: str) -> bool:
         queues = self._claims.queues.get(namespace, Queues())
-        for number in queues.claims_on(path):
+        for number in queues.holders_on(path):
             claim = self._claims.by_number.get(number)
             if claim is not None and claim.holder == holder and self._claims.find_grant(claim.token):
                 return any(r.path == path and r.mode != Mode.OBSERVE for r in claim.resources)

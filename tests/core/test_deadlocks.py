@@ -1,16 +1,21 @@
 """Deadlock detection among claims acquired one at a time: only the claim that would close the cycle is refused."""
 
+from random import Random
 from typing import Any
 
 import pytest
 
 from lessor.core import limits
+from lessor.core.state import deadlocks
+from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
-from lessor.core.wire.commands import FOREVER, Adopt, Claim
+from lessor.core.wire.commands import FOREVER, Adopt, Cancel, Claim, ClaimAny
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, DeadlockDetected
 
 from ..support.leases import StateDriver, check_consistent
+from ..support.seeds import derive_seed
+from ..support.tiers import mostly_slow
 
 
 class Tasks:
@@ -244,3 +249,36 @@ def test_at_least_one_link_is_reported_however_long_its_path_is(monkeypatch: pyt
     tasks.acquire(0, "b")
     result = tasks.acquire(1, "a")
     assert (cycle_links(result), result.omitted) == ([("flow 1", "b")], 1)
+
+
+def run_random_tasks(seed):
+    """Return the responses to claims of every kind, from tasks that mostly wait for one at a time."""
+    rng, service = Random(seed), StateDriver(version=versions.LATEST)
+    session, names, responses = service.session(), [(a, b) for a in "abc" for b in "xyz"], []
+    pools = [tuple(map(Resource, sorted(rng.sample(names, 3)))) for _ in range(3)]
+    for _ in range(300):
+        claims, task = service.state.claims.records(), rng.randrange(10)
+        terms = "h", b"", 0, FOREVER, False, 0, task
+        if len(claims) > 14 or (any(c.chain == task and not c.token for c in claims) and rng.random() < 0.7):
+            operation = Cancel(rng.choice(claims).claim)
+        elif rng.random() < 0.4:
+            operation = ClaimAny("n", rng.choice(pools), *terms, count=rng.choice((1, 1, 2)))
+        else:
+            mode = rng.choice((Mode.WRITE, Mode.WRITE, Mode.READ, Mode.OBSERVE))
+            paths = rng.sample([*names, ("a",)], 1 if mode == Mode.OBSERVE else rng.choice((1, 1, 2)))
+            operation = Claim(rng.choice("nnnm"), tuple(Resource(path, mode) for path in paths), *terms)
+        responses.append(service.execute(session, operation))
+    return responses
+
+
+@pytest.mark.parametrize("run", mostly_slow(range(12)))
+def test_the_shortcuts_never_change_the_result_of_the_full_search(run, monkeypatch):  # P1
+    seed = derive_seed("shortcuts for deadlocks") + run
+    with_both = run_random_tasks(seed)
+    monkeypatch.setattr(deadlocks, "rule_out_backward", lambda *_: False)
+    forward_only = run_random_tasks(seed)
+    monkeypatch.setattr(deadlocks.ForwardSearch, "rule_out", lambda _: False)
+    expected = run_random_tasks(seed)
+    assert DeadlockDetected in map(type, expected)
+    assert forward_only == expected
+    assert with_both == expected

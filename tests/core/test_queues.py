@@ -212,7 +212,7 @@ def test_an_observer_is_free_once_the_observed_grants_have_ended() -> None:
     assert not queues.is_free((), 1, tokens), "above it, everything must be free"
     queues.observe(3, ("a", "b"))
     queues.observe(4, ())
-    assert sorted(queues.observer_candidates((Resource(("a",)),))) == [3, 4]
+    assert sorted(number for queue in queues.observer_queues((Resource(("a",)),)) for number in queue) == [3, 4]
     queues.stop_observing(3, ("a", "b"))
     queues.stop_observing(4, ())
     queues.release(2, (Resource(("a",), R),))

@@ -42,9 +42,10 @@ NOT_PINNED = frozenset(
     "wire.inspection.NOT_UPGRADED wire.names.NAME_NEEDS_UPGRADE wire.reasons._HOW_TO_ALLOW "
     "wire.reasons.HOW_TO_CLEAR_MARKS state.mark_usage._TOKEN_BITS state.sorted_set.CHUNK_SIZE "
     "state.passed_over.SHORT_QUEUE state.passed_over.CHANGES_MAX "
+    "state.wait_cycles.BACKWARD_STEPS_MAX state.wait_cycles.FORWARD_STEPS_MAX "
     "wire.codec._RECURRING_CACHED wire.traits.NEEDS_VERSION_9 wire.traits.NEEDS_VERSION_10 wire.versions.LATEST".split()
 )
-"""Texts that are never stored, the layout of indexes and caches, and the number that a new state version raises."""
+"""Texts that are never stored, the tuning of indexes and shortcuts, and the number that a new version raises."""
 
 CORE = "lessor.core"
 

@@ -4,6 +4,8 @@ An observer's `watermark` is the last fencing token that was issued before it ar
 leases on or above its path.
 """
 
+from itertools import filterfalse, islice, takewhile
+
 from ...wire import causes
 from ...wire.resources import Resource
 from ..records import ClaimRecord
@@ -31,10 +33,13 @@ class Observers(Waiters):
 
     def wake(self, namespace: str, resources: tuple[Resource, ...]) -> None:
         """Serve the observers for which the end of a lease or a mark on these resources has freed a path."""
-        queues = self._claims.ensure_queues(namespace)
-        for number in sorted(dict.fromkeys(queues.observer_candidates(resources))):
-            observer = self._claims.by_number[number]
-            if self.is_ready(observer) and not self.try_serve(observer):
+        by_number, ready = self._claims.by_number, dict[int, ClaimRecord]()
+        for queue in filter(None, self._claims.ensure_queues(namespace).observer_queues(resources)):
+            freed = takewhile(self._is_free, map(by_number.__getitem__, queue))  # a later one waits at least as long
+            count = min(len(queue), max(0, self._context.budget) + 1)  # one more than can be served, to postpone it
+            ready |= {observer.claim: observer for observer in islice(filterfalse(self._is_ending, freed), count)}
+        for number in sorted(ready):
+            if not self.try_serve(ready[number]):
                 return
 
     def wake_above(self, claim: ClaimRecord) -> None:

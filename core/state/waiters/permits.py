@@ -58,7 +58,7 @@ class PermitWaiters(Waiters):
 
     def count_ahead(self, claim: ClaimRecord, count_max: int) -> int:
         window = self._marks.window(claim.namespace, self.find_blocking_limit(claim).path)
-        return window.count_ahead(claim.claim, count_max, self._passed_over)
+        return self._passed_over.count_ahead(claim.claim, [window.waiting], count_max)
 
     # --- whose turn it is --------------------------------------------------------------------------------------------
 
