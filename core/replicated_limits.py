@@ -122,6 +122,13 @@ RESERVE_PERCENTS: Final = (0, 10, 15, 20)
 """How far permits, `once`, the marks of jobs and leases may exceed a limit that those before them have filled
 (`core/state/reserves.py`). With much more, the largest state would not fit in a snapshot."""
 
+PERMIT_RESERVE_PERCENT: Final = 5
+"""The share of a limit on bytes that permits may use outside it, while stored results take as much inside. It adds to
+the other reserves, so it is bounded by the size of a snapshot too."""
+
+PERMIT_RESERVE_BYTES_MIN: Final = 4096
+"""However small a quota is, that reserve has room for about 20 permits."""
+
 JOB_RESERVE_MIN: Final = 3
 """However small a limit is, `once` leaves this much of its reserve: a job needs a lock and up to two marks."""
 
@@ -145,7 +152,7 @@ NAMESPACES_MAX: Final = 10_000
 
 STATE_BYTES_MAX: Final = 512 * 1024 * 1024
 """Total size of all records; beyond this, nothing can be added to the state (`core/state/size.py`). This is half of the
-largest snapshot. The other half is for the reserves (107 MB), and for what must never be rejected: sessions, so that a
+largest snapshot. The other half is for the reserves (134 MB), and for what must never be rejected: sessions, so that a
 client can clean up (150 MB for 100,000 with the longest descriptions), their cached responses, and the reasons for
 broken leases."""
 
@@ -249,6 +256,12 @@ CLEAR_MARKS_MAX: Final = 1_000
 
 PERMITS_SCANNED_MAX: Final = 1_000
 """Permits examined to tell a throttled claim when to retry. If more have to end first, the time may be too late."""
+
+WAITERS_ESTIMATED_MAX: Final = 32
+"""Waiters examined for the same purpose. Every node does that for every refusal, so the rest are extrapolated."""
+
+FIT_SEARCH_MAX: Final = 64
+"""Steps in the search for a hopeless waiter that fits, after which it costs as much of the budget as ending a claim."""
 
 DEADLOCK_SEARCH_MAX: Final = 1_000
 """Claims visited by one deadlock search. A longer cycle goes undetected, and ends when one of its waits times out."""

@@ -54,9 +54,10 @@ Any of several names (`waiters/pools.py`):
 A permit of a rate limit (`waiters/permits.py`):
 
 1. `mark_commands.py` finds the limit's window full. `join` appends the claim to that window's queue in `mark_index.py`.
-   If it needs several permits, `permit_queues.py` chooses its queues.
+   If it needs several permits, `permit_queues.py` chooses its queues. If it may not wait, it is refused, with a time
+   from `retry_times.py`.
 2. An older permit ends, and `Scheduler.end_mark` calls `PermitWaiters.serve_queues`, which checks the head of the
-   queue. A head that cannot fit before its timeout steps out, until units are returned early.
+   queue. A head that cannot fit before its timeout steps out. If units are returned early, `fit_tree.py` finds it.
 3. The claim `is_ready` if it fits in all its windows, and nobody is ahead. `serve` sets its marks, and ends the claim.
 
 An observer (`waiters/observers.py`), which only wants to know when a name is free:

@@ -17,7 +17,7 @@ from ..wire.requests import Notice
 from ..wire.results import TOO_MANY, ClaimStatus, Details, Failed, Result
 from .mark_usage import MarkUsage, ScopeUsage
 from .records import ClaimRecord, StateHeader
-from .reserves import LEASES, PERMITS, add_reserve
+from .reserves import LEASES, PERMITS, add_reserve, size_permit_reserve
 from .size import StateSize
 from .statistics import Statistics
 from .timeline import IntervalLog
@@ -118,16 +118,26 @@ class Context:
         if not limit or needed <= limit:
             return None
         marks = self.mark_usage.of_key(owner)
-        if needed <= self.limit_for(rank, limit, marks.sizes):
+        if self._fits_reserves(rank, limit, marks, needed, extra_bytes):
             return None
         return failed(TOO_MANY, "bytes_of_key", limit, usage, extra_bytes, *self._explain_size(marks), name=(owner,))
 
     def check_state_size(self, rank: int = LEASES) -> Failed | None:
         """Return a refusal if the state has no more room for this rank."""
         marks, used = self.mark_usage.cluster, self.size.total_bytes
-        if used < limits.STATE_BYTES_MAX or used < self.limit_for(rank, limits.STATE_BYTES_MAX, marks.sizes):
+        if used < limits.STATE_BYTES_MAX or self._fits_reserves(rank, limits.STATE_BYTES_MAX, marks, used + 1, 1):
             return None
         return failed(TOO_MANY, "state_full", limits.STATE_BYTES_MAX, *self._explain_size(marks))
+
+    def _fits_reserves(self, rank: int, limit: int, marks: ScopeUsage, needed: int, extra_bytes: int) -> bool:
+        """Return whether a rank may add `extra_bytes`, which bring the usage to `needed`."""
+        lowest, *others = marks.sizes
+        permit_bytes = lowest - marks.result_bytes
+        room = size_permit_reserve(limit, marks.result_bytes) if self.header.version >= versions.PERMIT_RESERVE else 0
+        if rank == PERMITS:
+            return permit_bytes + extra_bytes <= room or needed - room <= limit
+        exempt = min(permit_bytes, room)
+        return needed - exempt <= self.limit_for(max(rank, PERMITS), limit, [lowest - exempt, *others])
 
     def limit_for(self, rank: int, limit: int, used_by_rank: Sequence[int]) -> int:
         """Return a limit that marks count against, including the rank's reserve."""

@@ -24,7 +24,7 @@ def load_records(state: Components, rows: Sequence[list[Any]]) -> Steps[None]:
     for record in pools:
         state.claims.pools.table.put(key_of(record), record)
         yield len(record.resources)
-    yield from check_conflicts(header, sessions, claims, tombstones, semaphores, state.marks, state.claims.pools)
+    yield from check_conflicts(header, claims, tombstones, semaphores, state.marks, state.claims.pools)
     for record in namespaces:
         state.namespaces.table.put(record.name, record)
     for record in sessions:

@@ -4,7 +4,7 @@ Labels such as P15 refer to docs/reference/guarantees.md.
 """
 
 from .. import limits
-from ..wire import causes, versions
+from ..wire import causes
 from ..wire.commands import FOREVER, AdjustPermit, Claim, ClaimPermits, ClearMarks
 from ..wire.resources import Resource
 from ..wire.results import COUNT_TOO_LARGE, GONE, TOO_MANY, ClaimStatus, Failed, NotHeld, Purged, Result, Throttled
@@ -16,6 +16,7 @@ from .namespaces import Namespaces
 from .permit_queues import list_queued
 from .records import ClaimRecord, MarkRecord
 from .reserves import DONE_MARKS, rank_operation
+from .retry_times import RetryEstimate
 from .sessions import Session
 from .tombstones import Tombstones
 from .waiters.scheduler import Scheduler
@@ -105,17 +106,16 @@ class MarkCommands:
 
     def _throttle(self, claim: Claim | ClaimPermits) -> Throttled:
         header, passed_over = self._context.header, self._claims.passed_over
-        now_ms, knows_timeouts = header.clock_ms, header.version >= versions.HOPELESS_PERMITS
         durations = claim.windows_ms if isinstance(claim, ClaimPermits) else (claim.mark_ms,)
         estimates = []
         for resource, duration_ms in zip(claim.resources, durations, strict=True):
             window = self._marks.window(claim.namespace, resource.path)
-            at_ms = window.estimate_ready_ms(resource, duration_ms, now_ms, passed_over, knows_timeouts=knows_timeouts)
+            at_ms = RetryEstimate(header, window, passed_over, resource, duration_ms).find_ready_ms()
             if (first := self._claims.record(passed_over.head(window.waiting))) and first.windows_ms:
                 at_ms = max(at_ms, self._estimate_departure_ms(first))
             estimates.append((not window.is_ready(header.last_claim + 1, resource, passed_over), at_ms))
         _, ready_ms = slowest = max(estimates)
-        wait_ms = max(ready_ms, self._tombstones.all_blocked_until_ms) - now_ms
+        wait_ms = max(ready_ms, self._tombstones.all_blocked_until_ms) - header.clock_ms
         return Throttled(min(max(1, wait_ms), limits.MARK_MS_MAX), estimates.index(slowest))
 
     def _estimate_departure_ms(self, waiter: ClaimRecord) -> int:

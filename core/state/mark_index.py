@@ -4,12 +4,15 @@ Marks are kept out of the trie in `queues`. They concern only their exact name, 
 """
 
 import bisect
+from collections.abc import Sequence
 from itertools import accumulate, islice
 from operator import attrgetter
 from typing import Final
 
 from .. import limits
+from ..wire.codec import INT_MAX
 from ..wire.resources import Resource
+from . import fit_tree
 from .passed_over import PassedOver
 from .permit_queues import list_queued
 from .records import ClaimRecord, MarkRecord
@@ -24,7 +27,7 @@ class Window:
     It stores no limit. Each claim brings its own, so a deploy can change it.
     """
 
-    __slots__ = ("elapsed", "hopeless", "permits", "units", "units_by_session", "waiting", "waiting_units")
+    __slots__ = ("elapsed", "hopeless", "permits", "unfit", "units", "units_by_session", "waiting", "waiting_units")
 
     def __init__(self) -> None:
         self.permits: list[MarkRecord] = []  # in the order in which they end
@@ -34,11 +37,12 @@ class Window:
         self.waiting_units = 0
         self.units_by_session: dict[int, int] = {}  # the shares of `waiting_units`
         self.hopeless: SortedQueue[ClaimRecord] | None = None  # the waiters that have stepped out of the queue
+        self.unfit: fit_tree.FitTree | None = None  # those of them that wait for room at this limit
 
     def slide_to(self, now_ms: int) -> None:
         """Stop counting the permits whose time is up. Deleting their records can take many entries."""
         if self.permits and self.permits[0].ends_at_ms <= now_ms:
-            count = bisect.bisect_right(self.permits, now_ms, key=attrgetter("ends_at_ms"))
+            count = self._count_ending(now_ms)
             is_all = count == len(self.permits)
             self.units -= self.units if is_all else sum(map(attrgetter("units"), islice(self.permits, count)))
             self.elapsed += count
@@ -72,10 +76,25 @@ class Window:
         """Return whether a waiter fits beside the permits that outlast its timeout, and how many were examined."""
         permits = self.permits
         excess = self.units + resource.count - resource.limit
-        ending = bisect.bisect_right(permits, claim.ends_at_ms, key=attrgetter("ends_at_ms"))
+        ending = self._count_ending(claim.ends_at_ms)
         if not claim.ends_at_ms or ending >= min(excess, len(permits)):  # each permit has at least one unit
             return True, 0
         return sum(map(attrgetter("units"), islice(permits, ending))) >= excess, ending
+
+    def find_revivable(self, after: int) -> tuple[int, int]:
+        """Return the next hopeless waiter that may fit in time, or `INT_MAX`, and how many permits were examined."""
+        if self.unfit is None:
+            return INT_MAX, 0
+        freed = self._sum_units(self._count_ending(self.unfit.deadline_ms))
+
+        def fits(deadline_ms: int, slack: int) -> bool:
+            ending = self._count_ending(deadline_ms)
+            return self.units - (freed[ending - 1] if ending else 0) <= slack
+
+        return fit_tree.find_first(self.unfit, after, fits), len(freed)
+
+    def _count_ending(self, by_ms: int) -> int:
+        return bisect.bisect_right(self.permits, by_ms, key=attrgetter("ends_at_ms"))
 
     def is_exhausted(self, claim: int, resource: Resource, now_ms: int, passed_over: PassedOver) -> bool:
         """Return whether a claim, or the first waiter ahead of it, faces a long wait for room."""
@@ -93,47 +112,22 @@ class Window:
     def estimate_room_ms(self, resource: Resource) -> int:
         """Return when a claim would fit if nobody were waiting, or 0 if it does now."""
         excess = self.units + resource.count - resource.limit
-        return self._find_end_ms(self._sum_first_units(excess), excess) if excess > 0 else 0
+        return self.find_end_ms(self.sum_first_units(excess), excess) if excess > 0 else 0
 
-    def _sum_first_units(self, excess: int) -> list[int]:
-        scanned = min(limits.PERMITS_SCANNED_MAX, max(0, excess))
-        return list(accumulate(map(attrgetter("units"), islice(self.permits, scanned))))
+    def sum_first_units(self, excess: int) -> Sequence[int]:
+        """Return the running totals of as many permits as may have to end to free `excess` units."""
+        return self._sum_units(min(limits.PERMITS_SCANNED_MAX, max(0, excess), len(self.permits)))
 
-    def _find_end_ms(self, freed: list[int], excess: int) -> int:
+    def _sum_units(self, count: int) -> Sequence[int]:
+        if self.units == len(self.permits):
+            return range(1, count + 1)
+        return list(accumulate(map(attrgetter("units"), islice(self.permits, count))))
+
+    def find_end_ms(self, freed: Sequence[int], excess: int) -> int:
         """Return when `excess` units will have ended, given the running totals of the first permits."""
         if (index := bisect.bisect_left(freed, excess)) == len(freed):
             index = min(len(self.permits), index + excess - freed[-1]) - 1  # late enough, at one unit for each permit
         return self.permits[index].ends_at_ms
-
-    def estimate_ready_ms(
-        self, resource: Resource, duration_ms: int, now_ms: int, passed_over: PassedOver, *, knows_timeouts: bool
-    ) -> int:
-        """Return when a new claim would fit, on the lease clock.
-
-        That is exact if nobody is waiting, unless more than `PERMITS_SCANNED_MAX` permits have to end first. Waiters
-        are assumed to have the same limit and duration, and to use every unit as soon as it is free. With
-        `knows_timeouts`, those of the first `WAITERS_COUNTED_MAX` that would time out before their turn are left out.
-        """
-        limit, wanted = resource.limit, self.waiting_units + resource.count
-        absent = sorted(self.units_by_session.keys() & passed_over.sessions.keys())
-        wanted -= sum(map(self.units_by_session.__getitem__, absent))
-        freed = self._sum_first_units(self.units + wanted - limit)
-
-        def find_time(units: int) -> int:
-            windows, last_unit = divmod(units - 1, limit)
-            if (excess := self.units + last_unit + 1 - limit) <= 0:
-                return now_ms + windows * duration_ms
-            return self._find_end_ms(freed, excess) + windows * duration_ms
-
-        served = 0
-        for number in passed_over.first(self.waiting, limits.WAITERS_COUNTED_MAX) if knows_timeouts else ():
-            waiter = self.waiting[number]
-            units = next(item.count for item in waiter.resources if item.path == resource.path)
-            if waiter.ends_at_ms and waiter.ends_at_ms < find_time(served + units):
-                wanted -= units
-            else:
-                served += units
-        return find_time(wanted)
 
 
 class MarkIndex:
@@ -171,12 +165,15 @@ class MarkIndex:
             del self.names[mark.path]
 
     def enqueue(self, claim: ClaimRecord) -> None:
-        """A hopeless claim is listed at all its limits, because any of them may give it new hope."""
+        """A hopeless claim is listed at all its limits, for their counts of waiters and for state version 10."""
         for resource in claim.resources if claim.hopeless else list_queued(claim):
             window = self._ensure_window(resource.path)
             if claim.hopeless:
                 window.hopeless = window.hopeless or SortedQueue()
                 window.hopeless[claim.claim] = claim
+                if resource in list_queued(claim):
+                    leaf = fit_tree.FitTree(claim.claim, claim.ends_at_ms, resource.limit - resource.count)
+                    window.unfit = fit_tree.insert(window.unfit, leaf)
             else:
                 window.waiting = SortedQueue.accepting(claim.claim, window.waiting)
                 window.waiting[claim.claim] = claim
@@ -188,6 +185,8 @@ class MarkIndex:
             if claim.hopeless:
                 assert window.hopeless is not None
                 del window.hopeless[claim.claim]
+                if resource in list_queued(claim):
+                    window.unfit = fit_tree.remove(window.unfit, claim.claim)
             else:
                 del window.waiting[claim.claim]
                 window.count_waiting(claim.session, -resource.count)

@@ -10,7 +10,7 @@ from .context import Context
 from .elapsed_marks import ElapsedMarks
 from .marks import Marks
 from .records import MarkRecord
-from .reserves import PERMITS
+from .reserves import RESULTS
 from .tombstones import Tombstones
 
 
@@ -34,10 +34,10 @@ class MarkResults:
         return Completed(())
 
     def _check_space(self, owner: str, size: int) -> Failed | None:
-        """Results have the lowest rank, so they leave the reserves to marks and leases (P10)."""
+        """Results have the lowest rank, so they leave the reserves to permits, marks and leases (P10)."""
         context = self._context
-        self._tombstones.make_room(owner, size, PERMITS)
-        return context.check_byte_quota(owner, size, reserve=False, rank=PERMITS) or context.check_state_size(PERMITS)
+        self._tombstones.make_room(owner, size, RESULTS)
+        return context.check_byte_quota(owner, size, reserve=False, rank=RESULTS) or context.check_state_size(RESULTS)
 
     def _fill(self, mark: MarkRecord, fingerprint: bytes, result: bytes) -> None:
         self._marks.usage.remove(mark, self._context.size)

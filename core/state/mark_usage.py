@@ -20,10 +20,11 @@ class ScopeUsage:
     A claim for several permits counts once for each. All but the first are `reserved`.
     """
 
-    __slots__ = ("counts", "ends", "reserved", "sizes", "waiting")
+    __slots__ = ("counts", "ends", "reserved", "result_bytes", "sizes", "waiting")
 
     def __init__(self) -> None:
         self.counts, self.sizes, self.waiting, self.reserved = [0] * LEASES, [0] * LEASES, 0, 0
+        self.result_bytes = 0  # included in `sizes[PERMITS]`
         self.ends = SortedSet()  # a mark's end and token as one number, which takes half the memory of a tuple
 
     @property
@@ -71,6 +72,7 @@ class MarkUsage:
                 scope.counts[rank] += len(group)
                 scope.sizes[rank] += size - results
                 scope.sizes[PERMITS] += results
+                scope.result_bytes += results
                 ends_by_scope[scope] += ends
         for scope, ends in ends_by_scope.items():
             scope.ends.update(sorted(ends))
@@ -81,6 +83,7 @@ class MarkUsage:
             scope.counts[rank] -= 1
             scope.sizes[rank] -= size - len(mark.result)
             scope.sizes[PERMITS] -= len(mark.result)
+            scope.result_bytes -= len(mark.result)
             scope.ends.discard(end)
         self._drop_unused_scopes(mark)
 

@@ -5,7 +5,7 @@ this follows from the sessions' records. The shortlists differ between replicas,
 """
 
 from collections.abc import Collection, Iterable
-from itertools import chain, filterfalse, islice, takewhile
+from itertools import chain, filterfalse, islice, repeat, takewhile
 from typing import Any, Final
 
 from ..wire.codec import INT_MAX
@@ -70,18 +70,19 @@ class PassedOver:
 
     def count_ahead(self, claim: int, queues: Iterable[ClaimQueue[Any]], count_max: int) -> int:
         """Return how many claims of these queues precede a claim and are not passed over, capped at `count_max`."""
-        remaining = (queue for queue in queues if next(iter(queue), claim) < claim)
+        remaining = filter(None, queues)
         leading = list(islice(remaining, 2))
         if leading and not self.claims and (last := next(reversed(leading[0]))) <= claim:  # as when it has just joined
             count = len(leading[0]) - (last == claim)
             if len(leading) == 1 or count >= count_max:
                 return min(count, count_max)
-        ahead: dict[int, None] = {}
-        for queue in chain(leading, remaining):
-            ahead |= dict.fromkeys(takewhile(claim.__gt__, self.first(queue, count_max)))
-            if len(ahead) >= count_max:
-                return count_max
-        return len(ahead)
+        nonempty = chain(leading, remaining)
+        fronts = map(self.first, nonempty, repeat(count_max)) if self.claims else nonempty
+        numbers = chain.from_iterable(map(takewhile, repeat(claim.__gt__), fronts))
+        ahead: dict[int, None] = {}  # a claim can be in several queues
+        while len(ahead) < count_max and (more := dict.fromkeys(islice(numbers, count_max))):
+            ahead |= more
+        return min(len(ahead), count_max)
 
     def _update_shortlist(self, queue: ClaimQueue[Any]) -> SortedSet:
         old = queue.shortlist

@@ -6,6 +6,9 @@ costs the same however many there are. `Queues` combines this with the holders a
 
 import heapq
 from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import chain
+from operator import attrgetter, is_not
 
 from ..wire.codec import INT_MAX
 from ..wire.resources import Resource
@@ -169,8 +172,8 @@ class PoolIndex:
 
     def queues_overlapping(self, path: Path, skipped_pool: int = 0) -> Iterator[AppendQueue[None]]:
         """Like `queues_on`, for the names above and below too. A pool may be yielded more than once."""
-        for line in self._find_lines(path):
-            yield from (pool.waiters for number, pool in line.pools.items() if number != skipped_pool)
+        pools = chain.from_iterable([line.pools.values() for line in self._find_lines(path)])
+        return map(attrgetter("waiters"), filter(partial(is_not, self._pools.get(skipped_pool)), pools))
 
     def _find_lines(self, path: Path) -> Iterator[_Name | _Ancestor]:
         for depth in range(len(path) + 1):

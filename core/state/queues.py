@@ -617,7 +617,7 @@ class Queues:
             node = child
         if resource.mode == OBSERVE or not self._can_share(node, resource):
             yield from node.held
-        yield from itertools.takewhile(lambda other: other < claim, node.waiting)
+        yield from itertools.takewhile(claim.__gt__, node.waiting)
         yield from _conflicts_below(node, claim, is_reader=is_reader)
 
     def _can_share(self, node: _Node, resource: Resource) -> bool:
@@ -628,8 +628,10 @@ class Queues:
         return node.units + resource.units <= self._effective_limit(node, resource)
 
     def _overlapping_queues(self, path: tuple[str, ...]) -> Iterator[AppendQueue[Any]]:
-        if self._pools is not None:
-            yield from self._pools.queues_overlapping(path)
+        queues = self._overlapping_lock_queues(path)
+        return queues if self._pools is None else itertools.chain(self._pools.queues_overlapping(path), queues)
+
+    def _overlapping_lock_queues(self, path: tuple[str, ...]) -> Iterator[AppendQueue[Any]]:
         node = self._root
         for segment in path:
             yield node.waiting
@@ -768,7 +770,7 @@ def _observers(node: _Node) -> Iterator[ResourceByClaim]:
 
 def _conflicts_on(node: _Node, claim: int, *, is_reader: bool) -> Iterator[int]:
     yield from (NO_BLOCKER if is_reader and resource.mode == READ else holder for holder, resource in node.held.items())
-    yield from itertools.takewhile(lambda other: other < claim, node.waiting)
+    yield from itertools.takewhile(claim.__gt__, node.waiting)
 
 
 def _conflicts_below(node: _Node, claim: int, *, is_reader: bool) -> Iterator[int]:

@@ -163,7 +163,8 @@ class ClaimRecord:
         orphaned: whether it became `detached` by outliving its session.
         unresponsive_since_ms: for such a lease, when its client was last known to be there, or 0 if it has come back.
         windows_ms: if it waits for several permits, the duration of each. `mark_ms` is then the shortest.
-        queues: for such a claim, a bit for each of its resources in whose queue it has a place.
+        queues: for such a claim, a bit for each of its resources in whose queue it has a place. If it is hopeless,
+            those are the queues that it would rejoin.
     """
 
     claim: int

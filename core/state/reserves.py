@@ -13,7 +13,10 @@ from .records import MarkRecord
 
 PERMITS, DONE_MARKS, JOB_STARTS, LEASES = range(4)
 """The ranks. A claim that waits for a permit counts as one. `LEASES` includes whatever else their holders need, such as
-sessions and registers. The bytes of a stored result rank with the permits."""
+sessions and registers."""
+
+RESULTS = -1
+"""The rank of a stored result, which has no reserve. To the higher ranks, its bytes count as those of permits."""
 
 
 def rank_operation(operation: object) -> int:
@@ -32,6 +35,14 @@ def add_reserve(limit: int, rank: int, used_by_rank: Sequence[int]) -> int:
     """Return the total usage up to which a rank is admitted."""
     least = _size_reserve(limit, DONE_MARKS) + limits.JOB_RESERVE_MIN if rank > DONE_MARKS else 0
     return limit + min(sum(used_by_rank[:rank]), max(least, _size_reserve(limit, rank)))
+
+
+def size_permit_reserve(limit: int, result_bytes: int) -> int:
+    """Return how many bytes of permits are exempt from a limit, so that results cannot switch off rate limits.
+
+    An ordinary reserve would not do: the marks of `once` rank higher, and keep coming after their results stop fitting.
+    """
+    return min(result_bytes, max(limit * limits.PERMIT_RESERVE_PERCENT // 100, limits.PERMIT_RESERVE_BYTES_MIN))
 
 
 def _size_reserve(limit: int, rank: int) -> int:

@@ -16,8 +16,8 @@ from .wait_graph import Task
 BACKWARD_STEPS_MAX: Final = 100
 """Few tasks normally wait for one task. If more do, following them all can cost more than the full search."""
 
-FORWARD_STEPS_MAX: Final = 30_000
-"""These steps are cheap, so this many cost about as much as the longest full search."""
+FORWARD_STEPS_MAX: Final = 10_000
+"""As many as the full search takes, so that giving up at most doubles its cost. That covers about 3,000 waiters."""
 
 
 def rule_out_backward(claims: Claims, claim: ClaimRecord) -> bool:

@@ -12,7 +12,7 @@ from lessor.core.wire.results import Result
 from ..support.seeds import derive_seed
 from ..support.wire_values import shapes
 from .support.command_runs import run_commands, run_every_version, run_marks, run_permits
-from .support.queue_runs import run_queues
+from .support.queue_runs import run_queues, run_waiters
 
 EXTRA_RUNS_MAX = 40
 
@@ -62,3 +62,9 @@ def test_combined_limits_keep_their_promises(runs: int) -> None:
 def test_no_waiter_for_permits_is_overtaken_or_left_behind(runs: int) -> None:
     for run in range(runs):
         run_queues(derive_seed(f"{runs} runs with busy queues") + run)
+
+
+@pytest.mark.parametrize("runs", [pytest.param(3, marks=pytest.mark.slow), pytest.param(40, marks=pytest.mark.deep)])
+def test_no_kind_of_waiter_is_overtaken_or_left_behind(runs: int) -> None:
+    for run in range(runs):
+        run_waiters(derive_seed(f"{runs} runs with every kind of waiter") + run)

@@ -23,14 +23,15 @@ from lessor.core.state.pins import Pins
 from lessor.core.state.queries.timelines import TimelineQueries
 from lessor.core.state.waiters.permits import PermitWaiters
 from lessor.core.state.waiters.scheduler import Scheduler
-from lessor.core.wire import compat
+from lessor.core.wire import compat, versions
 from lessor.core.wire.access import RULES_NAMESPACE
+from lessor.core.wire.codec import INT_MAX
 from lessor.core.wire.commands import AdjustPermit, Claim, ClaimPermits, ClearMarks, Describe, ReadResult
 
 from ..sim.swarm import MUTANTS as SIMULATOR_MUTANTS
 from ..support.seeds import derive_seed, search_order
 from .support.command_runs import run_every_version, run_marks, run_permits
-from .support.queue_runs import run_queues
+from .support.queue_runs import run_queues, run_waiters
 
 pytestmark = pytest.mark.mutants
 
@@ -201,8 +202,8 @@ def only_the_first_limit(serve: Callable[..., Any], self, claim: Any, resources:
     return serve(self, claim, resources[:1] if claim.windows_ms else resources)
 
 
-def other_queues_forgotten(revive: Callable[..., Any], *args: Any) -> Any:
-    return revive(*args)[:0]
+def only_one_revived(find: Callable[..., Any], self, namespace: str, path: Any, after: int) -> Any:
+    return INT_MAX if after else find(self, namespace, path, after)
 
 
 def combined_claim_skipped(reconsider: Callable[..., Any], self, claim: Any) -> Any:
@@ -225,7 +226,7 @@ PERMIT_MUTANTS = {
     "longer_timeout": (ClaimCommands, "amend", nothing_postponed, LEFT_WAITING),
     "end_of_the_pause": (Endings, "end_block", nothing_postponed, LEFT_WAITING),
     "waiter_leaves": (Scheduler, "serve_behind", only_the_first_limit, LEFT_WAITING),
-    "new_hope": (PermitWaiters, "_revive_hopeless", other_queues_forgotten, LEFT_WAITING),
+    "new_hope": (PermitWaiters, "_find_revivable", only_one_revived, LEFT_WAITING),
     "session_returns": (Absences, "_reconsider", combined_claim_skipped, LEFT_WAITING),
     "permits_in_a_quota": (ClaimChecks, "_check_quotas", counted_as_one, "check_quotas"),
     "token_of_another_name": (MarkCommands, "adjust", name_ignored, "check_adjustments"),
@@ -243,3 +244,8 @@ def test_a_mutant_of_permits_is_caught(name: str) -> None:
 def test_using_a_limit_without_the_right_is_caught(kind: type) -> None:
     with mock.patch.dict(permissions.DECLARATIONS, {kind: lambda *_: ()}):
         assert_breaks_rule("check_rights", 1, run_permits)
+
+
+def test_a_waiter_that_the_scan_forgets_is_caught() -> None:
+    with mock.patch.object(versions, "RESCANS", INT_MAX):
+        assert_breaks_rule("check_(waiters|elapsed)", 83, run_waiters)

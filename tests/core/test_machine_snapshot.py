@@ -217,10 +217,6 @@ def two_holders_of_one_name(records: Records) -> None:
     records[2][2].token = records[0].last_token = 99
 
 
-def waiter_on_a_free_name(records: Records) -> None:
-    del records[2][1]
-
-
 def unissued_token(records: Records) -> None:
     records[0].last_token = 3
 
@@ -344,7 +340,6 @@ TAMPERED = [
     claim_without_resources,
     duplicate_token,
     two_holders_of_one_name,
-    waiter_on_a_free_name,
     unissued_token,
     unissued_claim_number,
     unissued_session_number,

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from lessor.core.wire import commands as c
+from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Right
 from lessor.core.wire.codec import encode
 from lessor.core.wire.results import HELD, NOT_ALLOWED, Completed, NotHeld, StoredResult
@@ -75,11 +76,28 @@ def test_a_full_quota_costs_only_the_result(limit, monkeypatch):
     assert not service.run(replace(READ, fingerprint=bytes(32))).matches
 
 
-@pytest.mark.parametrize("limit", BYTE_LIMITS)
-def test_results_leave_a_reserve_for_marks_and_locks(limit, monkeypatch):
-    service = Limited(limit, monkeypatch)
+def fill_with_results(service):
+    stored = 0
     while not service.execute_as("ann", complete(service.ask("once").token), service.ann).refusals:
-        pass
-    assert service.fill("permit") <= 3
-    assert service.fill("once") >= 5
+        stored += 1
+    return stored
+
+
+@pytest.mark.parametrize("limit", BYTE_LIMITS)
+@pytest.mark.parametrize("uses", [("permit", "once"), ("once", "permit")])
+def test_results_leave_a_reserve_for_permits_marks_and_locks(limit, uses, monkeypatch):
+    service = Limited(limit, monkeypatch)
+    fill_with_results(service)
+    admitted = {use: service.fill(use) for use in uses}
+    assert 20 <= admitted["permit"] <= 28
+    assert admitted["once"] >= 5
     assert service.ask("lock").phase == HELD
+
+
+@pytest.mark.parametrize("limit", BYTE_LIMITS)
+@pytest.mark.parametrize("permits", [0, 10, 50])
+def test_the_room_for_permits_costs_no_result(limit, permits, monkeypatch):
+    old, new = (Limited(limit, monkeypatch, version) for version in (10, versions.LATEST))
+    for service in (old, new) * permits:
+        service.ask("permit")
+    assert fill_with_results(new) >= fill_with_results(old) > 0

@@ -217,3 +217,55 @@ def test_only_a_permit_on_the_given_name_can_be_adjusted(service):
 def test_the_units_of_a_window_cannot_overflow(service):
     first, _ = service.run(SHARED), service.run(SHARED)
     assert adjust(service, "shared", first, limits.SEMAPHORE_LIMIT_MAX).code == COUNT_TOO_LARGE
+
+
+# --- the time to retry -----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("waiters", [1, 3, 32, 33, 101])
+@pytest.mark.parametrize("wait_ms", [c.FOREVER, 1_500, 30_500])
+@pytest.mark.parametrize("limit", [2, 1_000])
+def test_the_time_to_retry_allows_for_the_limits_and_timeouts_of_waiters(service, waiters, wait_ms, limit):
+    for _ in range(2 + waiters):
+        service.run(permit("api", limit=2, wait_ms=wait_ms))
+    call, waited_ms = permit("api", limit=limit), 0
+    refusal = service.run(call)
+    while isinstance(service.run(call), Throttled):
+        service.advance(1_000)
+        waited_ms += 1_000
+    assert refusal.retry_after_ms == waited_ms
+
+
+# --- waiters that cannot fit in time ---------------------------------------------------------------------------------
+
+
+def test_returned_units_go_to_the_earliest_waiters_that_fit(service):
+    full = service.run(permit("api", limit=10, cost=10))
+    costs = 9, 3, 4, 2, 1
+    waiters = [service.run(permit("api", limit=10, cost=cost, wait_ms=500)).claim for cost in costs]
+    adjust(service, "api", full, 5)
+    assert [notice.claim for notice in service.pop_notices(service.admin)] == [waiters[1], waiters[3]]
+
+
+@pytest.mark.parametrize("version", [10, versions.LATEST])
+@pytest.mark.parametrize("order", ["ab", "ba"])
+def test_a_waiter_that_fits_at_neither_limit_is_served_once_both_have_room(service, version, order):
+    service.state.header.version = version
+    calls = {name: permit(name, limit=1) for name in "ab"}
+    taken = {name: service.run(call) for name, call in calls.items()}
+    waiter = service.run(permits(*calls.values(), wait_ms=500))
+    for name in order:
+        assert service.state.claims.record(waiter.claim).hopeless
+        adjust(service, name, taken[name], 0)
+        service.execute(0, c.Upgrade(versions.LATEST, 77))
+    assert [notice.claim for notice in service.pop_notices(service.admin)] == [waiter.claim]
+
+
+def test_a_longer_timeout_counts_when_units_are_returned_later(service):
+    service.run(permit("api", limit=2))
+    lasting = service.run(permit("api", limit=2, per_ms=HOUR_MS))
+    waiter = service.run(permit("api", limit=2, cost=2, wait_ms=500))
+    service.run(c.Amend(waiter.claim, wait_ms=5_000))
+    adjust(service, "api", lasting, 0)
+    service.advance(1_000)
+    assert [notice.cause for notice in service.pop_notices(service.admin)] == [causes.MARKED]

@@ -154,6 +154,6 @@ def test_a_refusal_names_what_fills_the_space_and_the_command_that_frees_it(limi
 
 
 def test_the_largest_state_fits_in_a_snapshot():
-    records = limits.STATE_BYTES_MAX * (100 + max(limits.RESERVE_PERCENTS)) // 100
+    records = limits.STATE_BYTES_MAX * (100 + max(limits.RESERVE_PERCENTS) + limits.PERMIT_RESERVE_PERCENT) // 100
     sessions_and_responses = 350_000_000  # see `STATE_BYTES_MAX` and `REPLIES_WHEN_FULL_MAX`
     assert records + sessions_and_responses + 3 * snapshots.EVENTS_BYTES_MAX < limits.SNAPSHOT_BYTES_MAX

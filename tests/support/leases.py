@@ -295,7 +295,7 @@ def replay_log(log: Iterable[Entry], *, responding: bool = True) -> StateMachine
 def check_consistent(state: StateMachine) -> None:
     """Check that the records are consistent and that every index matches them."""
     assert finish(check_records(state.header, *(table.records() for table in state.tables.values())))
-    tables = (state.tables[name].records() for name in ("sessions", "claims", "lapses", "semaphores"))
+    tables = (state.tables[name].records() for name in ("claims", "lapses", "semaphores"))
     finish(check_conflicts(state.header, *tables, state.marks, state.claims.pools))
     restored = StateMachine.restore(state.snapshot())
     assert restored.snapshot() == state.snapshot()
@@ -342,13 +342,37 @@ def check_consistent(state: StateMachine) -> None:
     assert taken == restored.context.size.total_bytes, "the counted size follows from the records (P1)"
     assert taken + 200 >= len(state.snapshot()), "no snapshot is larger than counted, except for its header (P10)"
     check_deadlines(state)
+    check_waiters_are_blocked(restored)
+
+
+def check_waiters_are_blocked(state: StateMachine) -> None:
+    """Check that no waiter for a lease has been forgotten (P7). Loading a state tolerates that."""
+    claims, sweeps = state.claims, state.claims.sweeps
+    for record in claims.records():
+        if record.token or record.is_observer or record.wants_permit:
+            continue
+        is_postponed = (
+            record.session in sweeps
+            or record.session in state.open_sessions.unresponsive
+            or sweeps.find_deletion(record)
+            or sweeps.is_under_review(record)
+            or 0 < state.header.grant_from <= record.claim
+        )
+        queues = claims.queues[record.namespace]
+        names = queues.list_open_names(record.claim, record.pool) if record.pool else record.resources
+        unmarked = [name for name in names if not state.marks.find(record.namespace, name.path)]
+        free = sum(queues.is_ready(record.claim, (name,)) for name in unmarked)
+        assert is_postponed or free < len(record.resources), f"claim {record.claim} is waiting but not blocked"
 
 
 def _frozen_usage(state: StateMachine) -> Any:
     usage = state.marks.usage
     tables = {"": usage.cluster}, usage._by_namespace, usage._by_owner
     return [
-        {name: (scope.counts, scope.sizes, scope.waiting, scope.reserved) for name, scope in table.items()}
+        {
+            name: (scope.counts, scope.sizes, scope.result_bytes, scope.waiting, scope.reserved)
+            for name, scope in table.items()
+        }
         for table in tables
     ]
 
@@ -394,6 +418,7 @@ def _frozen_queues(state: StateMachine) -> Any:
             window.waiting_units,
             window.units_by_session,
             list(window.hopeless or ()),
+            window.unfit,
         )
         for namespace, index in state.marks.by_namespace.items()
         for path, window in index.windows.items()

@@ -10,6 +10,7 @@ from itertools import islice
 
 from ... import limits
 from ...wire import causes, versions
+from ...wire.codec import INT_MAX
 from ...wire.commands import Claim, ClaimPermits
 from ...wire.resources import COUNT, Resource
 from ..claims import Claims
@@ -20,6 +21,9 @@ from ..sessions import Sessions
 from ..tombstones import Tombstones
 from .base import Waiters
 from .postponed import Postponed
+
+_Heads = list[tuple[int, tuple[str, ...]]]
+"""A heap of the first waiters of rate limits, each with its limit's name."""
 
 
 class PermitWaiters(Waiters):
@@ -93,18 +97,26 @@ class PermitWaiters(Waiters):
 
         `is_reviewed` means that only time has passed, which makes nobody hopeless.
         """
-        heads = sorted([(self._find_head(namespace, item.path), item.path) for item in resources])
-        while heads:
-            number, path = heapq.heappop(heads)
-            claim = self._claims.by_number.get(number)
-            if claim and number == self._find_head(namespace, path) and self._advance(claim, is_reviewed=is_reviewed):
-                is_reviewed = False
-                for item in claim.resources:
-                    heapq.heappush(heads, (self._find_head(namespace, item.path), item.path))
+        heads: _Heads = []
+        self._push_heads(heads, namespace, resources)
+        self._serve_heads(heads, namespace, is_reviewed=is_reviewed)
 
     def on_units_returned(self, namespace: str, path: tuple[str, ...]) -> None:
         """Serve a limit whose units were freed before their time, which may let hopeless waiters fit after all."""
-        self.serve_queues(namespace, (Resource(path), *self._revive_hopeless(namespace, path)))
+        if self._context.header.version < versions.INDEXED_REVIVALS:
+            self.serve_queues(namespace, (Resource(path), *self._revive_all_v10(namespace, path)))
+            return
+        heads, number = [(self._find_head(namespace, path), path)], 0
+        while (number := self._find_revivable(namespace, path, number)) < INT_MAX:
+            # Earlier waiters take their units first. Otherwise, one unit would revive everyone who could use it.
+            self._serve_heads(heads, namespace, before=number)
+            claim = self._claims.by_number[number]
+            if self._context.budget <= 0:
+                self._postponed.add(claim)
+                break
+            if self._review_timeout(claim):
+                self._push_heads(heads, namespace, list_queued(claim))
+        self._serve_heads(heads, namespace)
 
     def on_amended(self, claim: ClaimRecord) -> None:
         if self._review_timeout(claim):
@@ -112,12 +124,31 @@ class PermitWaiters(Waiters):
                 self.serve_queues(claim.namespace, claim.resources)
             elif claim.windows_ms or self.is_ready(claim):  # its former timeout may have been overdue
                 self._postponed.add(claim)
+        elif claim.hopeless:
+            self._requeue(claim, claim.queues, hopeless=True)  # it is indexed by its deadline
 
     def on_return(self, claim: ClaimRecord) -> None:
         """Serve the limits of a waiter whose session is responsive again."""
         if claim.hopeless:
             self._review_timeout(claim)
         self.serve_queues(claim.namespace, claim.resources)
+
+    def _serve_heads(self, heads: _Heads, namespace: str, *, before: int = INT_MAX, is_reviewed: bool = False) -> None:
+        while heads and heads[0][0] < before:
+            number, path = heapq.heappop(heads)
+            claim = self._claims.by_number.get(number)
+            if claim and number == self._find_head(namespace, path) and self._advance(claim, is_reviewed=is_reviewed):
+                is_reviewed = False
+                self._push_heads(heads, namespace, claim.resources)
+
+    def _push_heads(self, heads: _Heads, namespace: str, resources: Iterable[Resource]) -> None:
+        for item in resources:
+            heapq.heappush(heads, (self._find_head(namespace, item.path), item.path))
+
+    def _find_revivable(self, namespace: str, path: tuple[str, ...], after: int) -> int:
+        number, examined = self._marks.window(namespace, path).find_revivable(after)
+        self._context.budget -= examined // limits.PERMITS_SCANNED_MAX
+        return number
 
     # --- moving a waiter ---------------------------------------------------------------------------------------------
 
@@ -164,10 +195,14 @@ class PermitWaiters(Waiters):
         checks = [self._marks.window(claim.namespace, item.path).fits_in_time(claim, item) for item in claim.resources]
         fits, examined = all(fits for fits, _ in checks), sum(examined for _, examined in checks)
         context.budget -= examined // limits.PERMITS_SCANNED_MAX + (claim.hopeless or not fits)
-        if fits != claim.hopeless:
-            return False
-        self._requeue(claim, claim.queues, hopeless=not fits)
-        return True
+        queues, moves = claim.queues, fits == claim.hopeless
+        if claim.windows_ms and not fits and context.header.version >= versions.INDEXED_REVIVALS:
+            # It waits at one limit without room, so that units which others return elsewhere cost nothing.
+            full = [1 << index for index, (has_room, _) in enumerate(checks) if not has_room]
+            queues = next((bit for bit in full if bit & claim.queues), full[0])
+        if moves or queues != claim.queues:
+            self._requeue(claim, queues, hopeless=not fits)
+        return moves
 
     def _requeue(self, claim: ClaimRecord, queues: int, *, hopeless: bool) -> None:
         self._marks.dequeue(claim)
@@ -176,8 +211,8 @@ class PermitWaiters(Waiters):
         self._passed_over.on_rejoined([claim.claim])
         self._claims.changed[claim.claim] = None
 
-    def _revive_hopeless(self, namespace: str, path: tuple[str, ...]) -> list[Resource]:
-        """Review a limit's hopeless waiters. Return the other limits whose queues they have rejoined."""
+    def _revive_all_v10(self, namespace: str, path: tuple[str, ...]) -> list[Resource]:
+        """Review all of a limit's hopeless waiters. Return the other limits whose queues they have rejoined."""
         hopeless, others = self._marks.window(namespace, path).hopeless or (), dict[tuple[str, ...], Resource]()
         for claim in [self._claims.by_number[number] for number in islice(hopeless, max(0, self._context.budget) + 1)]:
             if self._context.budget <= 0:

@@ -6,6 +6,7 @@ The state does not list them. It records only the earliest, and the following en
 from collections.abc import Iterator
 from itertools import filterfalse
 
+from ...wire import versions
 from ..claims import Claims
 from ..context import Context
 from ..records import ClaimRecord
@@ -34,4 +35,6 @@ class Postponed:
             if self._context.budget <= 0:
                 return
             yield claim
+            if header.grant_from < claim.claim and header.version >= versions.RESCANS:
+                return  # checking it has postponed an earlier claim, so the next entry goes back to that
         header.grant_from = 0

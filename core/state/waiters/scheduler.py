@@ -133,7 +133,7 @@ class Scheduler:
     # --- serving later -----------------------------------------------------------------------------------------------
 
     def resume_grants(self) -> None:
-        """Serve the waiters that were postponed. One pass is enough, because a grant only unblocks later claims."""
+        """Serve the waiters that were postponed. A grant only unblocks later claims, which the scan will reach."""
         context = self._context
         has_elapsed_marks = self._marks.find_elapsed() is not None
         for count, claim in enumerate(self.postponed.scan(), 1):

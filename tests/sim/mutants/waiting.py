@@ -20,12 +20,14 @@ from lessor.core.state.passed_over import PassedOver
 from lessor.core.state.pools import Pools
 from lessor.core.state.queues import Queues
 from lessor.core.state.records import ClaimRecord
+from lessor.core.state.retry_times import RetryEstimate
 from lessor.core.state.sessions import Session, Sessions
 from lessor.core.state.wait_graph import WaitGraph
 from lessor.core.state.waiters.base import Waiters
 from lessor.core.state.waiters.permits import PermitWaiters
 from lessor.core.state.waiters.pools import PoolWaiters
 from lessor.core.state.waiters.scheduler import Scheduler
+from lessor.core.wire.codec import INT_MAX
 from lessor.core.wire.commands import ReportDisconnects
 from lessor.core.wire.resources import Resource
 
@@ -242,16 +244,16 @@ def _hopeless_fails_early(enqueue: Around, self: Scheduler, claim: ClaimRecord, 
     return result
 
 
-@_wraps(PermitWaiters, "_revive_hopeless", "a cleared permit gives no new hope", PermitQueues, **PERMITS)
-def _hopeless_for_good(*_: Any) -> Any:
-    return []
+@_wraps(PermitWaiters, "_find_revivable", "a cleared permit gives no new hope", PermitQueues, **PERMITS)
+def _hopeless_for_good(*_: Any) -> int:
+    return INT_MAX
 
 
-@_wraps(Window, "estimate_ready_ms", "hopeless claims inflate `retry_after`", PermitQueues, **PERMITS)
-def _retry_after_inflated(estimate: Around, self: Window, *args: Any, **kwargs: Any) -> Any:
-    units = sum(claim.resources[0].count for claim in (self.hopeless or {}).values())
-    with mock.patch.object(self, "waiting_units", self.waiting_units + units):
-        return estimate(self, *args, **kwargs)
+@_wraps(RetryEstimate, "_find_time", "hopeless claims inflate `retry_after`", PermitQueues, **PERMITS)
+def _retry_after_inflated(find_time: Around, self: RetryEstimate, units: int, request: Any) -> Any:
+    hopeless = sum(claim.resources[0].count for claim in (self._window.hopeless or {}).values())
+    self._freed = self._window.sum_first_units(self._window.units)
+    return find_time(self, units + hopeless, request)
 
 
 @_wraps(Protocol, "permit_usable_until_ms", "a permit's age counts from when it is read", FreshPermits, **STALLS)

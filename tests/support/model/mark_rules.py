@@ -85,7 +85,11 @@ def check_elapsed(step: Step) -> Iterator[str]:
         current.marks = after.list_current_marks()
         yield from check_waiters(Step(current, current))
         yield from check_windows(Step(current, current))
-    if _count_work(step) - sum(event.kind == "unmarked" for event in step.events) < limits.ENTRY_WORK_MAX:
+    overdue = [claim for claim in before.claims.values() if not claim.token and 0 < claim.ends_at_ms <= after.clock_ms]
+    awaited = {name for claim in overdue if not wants_permit(claim) for name in list_names(claim)}
+    unmarked = [(event.namespace, event.path) for event in step.events if event.kind == "unmarked"]
+    # A timeout first removes the marks that ran out on its own names, which is part of that deadline's work.
+    if _count_work(step) - sum(name not in awaited for name in unmarked) < limits.ENTRY_WORK_MAX:
         for number, claim in after.claims.items():
             is_exempt = number in after.doomed or after.pins.intersection(list_names(claim))
             if 0 < claim.ends_at_ms <= after.clock_ms and not is_exempt:

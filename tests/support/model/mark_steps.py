@@ -115,6 +115,8 @@ class Moment:
         for claim in self.claims.values():
             if claim.pool:
                 claim.resources = tables["pools"].record(claim.pool).resources
+        self.permits = [mark for mark in tables["marks"].records() if mark.units]  # and their waiters, for their sizes
+        self.permits += [claim for claim in self.claims.values() if claim.wants_permit]
         sessions = [session.record for session in state.open_sessions.in_order()]
         self.unresponsive = {record.session for record in sessions if record.unresponsive_since_ms}
         self.absent = {record.session for record in sessions if record.is_absent}

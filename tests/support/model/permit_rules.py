@@ -84,6 +84,10 @@ class _Queues:
         if claim.hopeless and not is_hopeless(after, self.marks, claim, after.clock_ms):
             yield f"claim {number} steps out although it can fit in time"
         old, new = list_places(self.waiters[number]) if number in self.waiters else [], list_places(claim)
+        if claim.hopeless and after.version >= versions.INDEXED_REVIVALS:
+            if len(new) > 1 or new[0].fits(self.marks, max(claim.ends_at_ms, after.clock_ms)):
+                yield f"claim {number} steps out at {new}, instead of at one limit that has no room in time"
+            return
         if old == new:
             return
         *kept, joined = new

@@ -6,13 +6,15 @@ A result is part of a `Mark`, so those rules already check that it is set with i
 from collections.abc import Iterator
 
 from lessor.core import limits
-from lessor.core.state.size import reply_bytes
+from lessor.core.state.records import ClaimRecord
+from lessor.core.state.size import record_bytes, reply_bytes
+from lessor.core.wire import versions
 from lessor.core.wire.access import Right
 from lessor.core.wire.commands import ReadResult
 from lessor.core.wire.resources import MARKER_SUFFIX
 from lessor.core.wire.results import Completed, Failed, NotHeld, StoredResult
 
-from .mark_steps import Step
+from .mark_steps import Mark, Moment, Step
 
 
 def expect_result(query: ReadResult, fingerprint: bytes, result: bytes) -> StoredResult:
@@ -31,15 +33,28 @@ def check_results(step: Step) -> Iterator[str]:
 
 
 def _check_space(step: Step) -> Iterator[str]:
-    """A result is stored exactly if it fits without any reserve."""
+    """A result is stored exactly if it fits without any reserve, beside the permits that are not exempt."""
     after, size = step.after, len(step.command.operation.data)
     (mark,) = [mark for token, mark in after.marks.items() if token not in step.before.marks and not mark.units]
     quota, reply = after.byte_quotas.get(mark.owner, 0), reply_bytes(step.result)
     used = after.bytes_by_owner.get(mark.owner, 0) - reply * (after.session_owners[step.command.session] == mark.owner)
-    is_full = after.total_bytes - reply - len(mark.result) >= limits.STATE_BYTES_MAX
+    total = after.total_bytes - reply - _count_exempt(after, mark, limits.STATE_BYTES_MAX, "")
+    used -= _count_exempt(after, mark, quota, mark.owner)
+    is_full = total - len(mark.result) >= limits.STATE_BYTES_MAX
     fits = not (size and (is_full or 0 < quota < used - len(mark.result) + size))
     if fits == bool(step.result.refusals):
         yield f"a result that {'fits' if fits else 'does not fit'} got {step.result}"
+
+
+def _count_exempt(moment: Moment, new: Mark, limit: int, owner: str) -> int:
+    """Return the bytes of permits that do not count against the limit of a key, or of the cluster."""
+    results = sum(len(mark.result) for mark in moment.marks.values() if mark is not new and owner in ("", mark.owner))
+    permits = sum(
+        record_bytes(each) - len(each.data) * (type(each) is ClaimRecord)
+        for each in moment.permits
+        if owner in ("", each.owner)
+    )
+    return min(results, permits, max(limit // 20, 4096)) if moment.version >= versions.PERMIT_RESERVE else 0
 
 
 def _check_read(step: Step, query: ReadResult) -> Iterator[str]:
