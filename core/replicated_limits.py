@@ -261,7 +261,13 @@ WAITERS_ESTIMATED_MAX: Final = 32
 """Waiters examined for the same purpose. Every node does that for every refusal, so the rest are extrapolated."""
 
 FIT_SEARCH_MAX: Final = 64
-"""Steps in the search for a hopeless waiter that fits, after which it costs as much of the budget as ending a claim."""
+"""Subtrees that the search for a hopeless waiter that fits may check, before the entry's budget is consulted again."""
+
+FIT_BOUNDS_MAX: Final = 8
+"""The combinations of timeout and cost that this search tells apart. More would slow every change to its index."""
+
+FIT_CHECKS_PER_WORK: Final = 32
+"""Checking this many of them costs about as much as ending one claim."""
 
 DEADLOCK_SEARCH_MAX: Final = 1_000
 """Claims visited by one deadlock search. A longer cycle goes undetected, and ends when one of its waits times out."""

@@ -43,28 +43,31 @@ A lock (`waiters/locks.py`), which may also be a read lock, a semaphore or `once
 2. The holder releases, and `Endings.end` calls `Scheduler.grant_ready`, which checks the heads of the affected queues.
 3. The claim `is_ready` if no holder, mark or earlier waiter is in its way. `serve` grants it, and notifies its session.
 
-Any of several names (`waiters/pools.py`):
+Any of several names, as in `lock_any` (`waiters/pools.py`):
 
-1. `pool_claims.py` finds too few names free, and stores their list in `pools.py`. `join` appends the claim to the
-   pool's queue in `pool_index.py`, which counts as a place at every name. The search for a deadlock allows for the
-   choice with `wait_graph.py`, unless `wait_cycles.py` can rule one out more cheaply.
+1. `pool_claims.py` finds too few names free, and stores their list in the table of pools (`pools.py`). `join` appends
+   the claim to the pool's queue in `pool_index.py`, which counts as a place at every name.
 2. A release calls the same `Scheduler.grant_ready`, so locks and pools take turns in the order of their arrival.
-3. The claim `is_ready` if `pick` finds enough names. `serve` writes them into the claim, and grants it like a lock.
+3. The claim `is_ready` if enough names are free for it. `serve` records them, and grants it like a lock.
 
-A permit of a rate limit (`waiters/permits.py`):
+A permit of a rate limit (`waiters/permits.py`). A permit is a *mark*: a record that nobody holds, with a fixed end.
 
-1. `mark_commands.py` finds the limit's window full. `join` appends the claim to that window's queue in `mark_index.py`.
-   If it needs several permits, `permit_queues.py` chooses its queues. If it may not wait, it is refused, with a time
-   from `retry_times.py`.
+1. `mark_commands.py` finds the limit's window full. A claim that may not wait gets a time from `retry_times.py`.
+   Otherwise, `join` appends it to that window's queue in `mark_index.py`. If it needs several permits, it waits at the
+   strictest limit that blocks it (`permit_queues.py`).
 2. An older permit ends, and `Scheduler.end_mark` calls `PermitWaiters.serve_queues`, which checks the head of the
-   queue. A head that cannot fit before its timeout steps out. If units are returned early, `fit_tree.py` finds it.
+   queue. A head that cannot fit before its timeout moves aside, into the index of `fit_tree.py`. It times out there,
+   unless enough units are returned early, and then it gets its place back.
 3. The claim `is_ready` if it fits in all its windows, and nobody is ahead. `serve` sets its marks, and ends the claim.
 
-An observer (`waiters/observers.py`), which only wants to know when a name is free:
+An observer (`waiters/observers.py`), which only wants to know when a name is free, as in `wait_free`:
 
 1. `ClaimCommands.claim` finds the name taken. `join` lists the claim beside the queue, where it blocks nobody.
 2. After a release has served the queue, `Endings.end` calls `Observers.wake`.
 3. The claim `is_ready` once the leases that it found have ended. `serve` ends it with the cause `free`.
+
+`deadlocks.py` first tries the cheap checks in `wait_cycles.py`. For a cycle through a pool it needs `wait_graph.py`,
+since another of the pool's names may become free.
 
 Two things can delay a waiter whose turn has come:
 

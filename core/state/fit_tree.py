@@ -1,13 +1,15 @@
 """Finds the earliest hopeless waiter of a rate limit that can fit in time, without visiting all those that cannot.
 
 A waiter fits in time if the units that outlast its deadline are within its slack, which is its limit minus its cost.
-Each subtree knows its latest deadline and its largest slack. If even that pair does not fit, none of its waiters does.
+Each subtree has a few such pairs as bounds, so that every waiter in it is at best like one of them. If no bound fits,
+the subtree is skipped. One bound alone would pair the deadline of a large call with the slack of a small one.
 
 The tree is an immutable binary radix tree of claim numbers. Its shape depends only on its contents, so every replica
 gives up a long search at the same point (P1).
 """
 
 from collections.abc import Callable
+from itertools import pairwise, starmap
 from typing import NamedTuple
 
 from .. import limits
@@ -16,8 +18,7 @@ from ..wire.codec import INT_MAX
 
 class FitTree(NamedTuple):
     claim: int  # the highest number in this subtree
-    deadline_ms: int
-    slack: int
+    bounds: list[tuple[int, int]]  # by falling deadline and rising slack
     height: int = 0  # how many low bits of its numbers may differ
     children: tuple["FitTree", ...] = ()  # none, or the earlier and the later half
 
@@ -45,7 +46,7 @@ def find_first(tree: FitTree, after: int, fits: Callable[[int, int], bool]) -> i
     while stack:
         if (node := stack.pop()).claim > after:
             checks += 1
-            if checks > limits.FIT_SEARCH_MAX or fits(node.deadline_ms, node.slack):
+            if checks > limits.FIT_SEARCH_MAX or any(starmap(fits, node.bounds)):
                 if not node.children:
                     return node.claim
                 stack += node.children[::-1]
@@ -60,4 +61,17 @@ def _split(tree: FitTree, claim: int) -> tuple[FitTree, ...]:
 def _join(one: FitTree, other: FitTree) -> FitTree:
     low, high = children = (one, other) if one.claim < other.claim else (other, one)
     height = (low.claim ^ high.claim).bit_length()
-    return FitTree(high.claim, max(low.deadline_ms, high.deadline_ms), max(low.slack, high.slack), height, children)
+    return FitTree(high.claim, _merge(low.bounds + high.bounds), height, children)
+
+
+def _merge(pairs: list[tuple[int, int]]) -> list[tuple[int, int]]:
+    """Keep the pairs that no other beats in both respects. While those are too many, combine the two closest."""
+    bounds: list[tuple[int, int]] = []
+    for pair in sorted(pairs, reverse=True):
+        if not bounds or pair[1] > bounds[-1][1]:
+            bounds.append(pair)
+    while len(bounds) > limits.FIT_BOUNDS_MAX:
+        areas = [(late - early) * (large - small) for (late, small), (early, large) in pairwise(bounds)]
+        index = areas.index(min(areas))
+        bounds[index : index + 2] = [(bounds[index][0], bounds[index + 1][1])]
+    return bounds

@@ -16,7 +16,7 @@ from .namespaces import Namespaces
 from .permit_queues import list_queued
 from .records import ClaimRecord, MarkRecord
 from .reserves import DONE_MARKS, rank_operation
-from .retry_times import RetryEstimate
+from .retry_times import estimate_ready_ms
 from .sessions import Session
 from .tombstones import Tombstones
 from .waiters.scheduler import Scheduler
@@ -110,7 +110,7 @@ class MarkCommands:
         estimates = []
         for resource, duration_ms in zip(claim.resources, durations, strict=True):
             window = self._marks.window(claim.namespace, resource.path)
-            at_ms = RetryEstimate(header, window, passed_over, resource, duration_ms).find_ready_ms()
+            at_ms = estimate_ready_ms(header, window, passed_over, resource, duration_ms)
             if (first := self._claims.record(passed_over.head(window.waiting))) and first.windows_ms:
                 at_ms = max(at_ms, self._estimate_departure_ms(first))
             estimates.append((not window.is_ready(header.last_claim + 1, resource, passed_over), at_ms))

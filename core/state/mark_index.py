@@ -82,16 +82,20 @@ class Window:
         return sum(map(attrgetter("units"), islice(permits, ending))) >= excess, ending
 
     def find_revivable(self, after: int) -> tuple[int, int]:
-        """Return the next hopeless waiter that may fit in time, or `INT_MAX`, and how many permits were examined."""
+        """Return the next hopeless waiter that may fit in time, or `INT_MAX`, and the budget that this took."""
         if self.unfit is None:
             return INT_MAX, 0
-        freed = self._sum_units(self._count_ending(self.unfit.deadline_ms))
+        latest_ms, _ = self.unfit.bounds[0]
+        freed, checks = self._sum_units(self._count_ending(latest_ms)), 0
 
         def fits(deadline_ms: int, slack: int) -> bool:
+            nonlocal checks
+            checks += 1
             ending = self._count_ending(deadline_ms)
             return self.units - (freed[ending - 1] if ending else 0) <= slack
 
-        return fit_tree.find_first(self.unfit, after, fits), len(freed)
+        number = fit_tree.find_first(self.unfit, after, fits)
+        return number, len(freed) // limits.PERMITS_SCANNED_MAX + checks // limits.FIT_CHECKS_PER_WORK
 
     def _count_ending(self, by_ms: int) -> int:
         return bisect.bisect_right(self.permits, by_ms, key=attrgetter("ends_at_ms"))
@@ -172,7 +176,7 @@ class MarkIndex:
                 window.hopeless = window.hopeless or SortedQueue()
                 window.hopeless[claim.claim] = claim
                 if resource in list_queued(claim):
-                    leaf = fit_tree.FitTree(claim.claim, claim.ends_at_ms, resource.limit - resource.count)
+                    leaf = fit_tree.FitTree(claim.claim, [(claim.ends_at_ms, resource.limit - resource.count)])
                     window.unfit = fit_tree.insert(window.unfit, leaf)
             else:
                 window.waiting = SortedQueue.accepting(claim.claim, window.waiting)

@@ -5,89 +5,132 @@ assumed to use every unit as soon as it is free, and those that would time out b
 """
 
 from bisect import bisect_right
-from itertools import filterfalse, islice
+from itertools import pairwise
 from typing import NamedTuple
 
 from .. import limits
 from ..wire import versions
-from ..wire.codec import INT_MAX
 from ..wire.resources import Resource
 from .mark_index import Window
 from .passed_over import PassedOver
-from .records import StateHeader
+from .records import ClaimRecord, StateHeader
 
 
 class _Request(NamedTuple):
+    """A call, or several waiters that are assumed to be alike."""
+
     units: int
     limit: int
     duration_ms: int
-    deadline_ms: int
+    deadline_ms: int = 0  # or 0 for none
+    is_group: bool = False
 
 
-class RetryEstimate:
-    def __init__(
-        self, header: StateHeader, window: Window, passed_over: PassedOver, resource: Resource, duration_ms: int
-    ) -> None:
-        self._header = header
+class _Run(NamedTuple):
+    """Consecutive units that are admitted at one rate."""
+
+    after: int  # how many units precede them
+    start_ms: int
+    limit: int
+    duration_ms: int
+
+
+def estimate_ready_ms(
+    header: StateHeader, window: Window, passed_over: PassedOver, resource: Resource, duration_ms: int
+) -> int:
+    """Return when a new claim would fit, on the lease clock."""
+    absent = sorted(window.units_by_session.keys() & passed_over.sessions.keys())
+    queued = window.waiting_units - sum(map(window.units_by_session.__getitem__, absent))
+    numbers = list(passed_over.first(window.waiting, limits.WAITERS_COUNTED_MAX))
+    call = _Request(resource.count, resource.limit, duration_ms)
+    if header.version < versions.SHORT_ESTIMATES:
+        known = numbers if header.version >= versions.HOPELESS_PERMITS else []
+        return _estimate_v10(window, known, queued, resource, duration_ms, header.clock_ms)
+    requests = [*_summarize_queue(window, numbers, queued, resource.path), call]
+    excess = window.units + queued + call.units - min([request.limit for request in requests])
+    forecast = _Forecast(window, header.clock_ms, excess)
+    # The first waiter would have stepped out if it could not fit in time.
+    for request in (requests[0]._replace(deadline_ms=0), *requests[1:]):
+        forecast.admit(request)
+    return forecast.now_ms
+
+
+def _summarize_queue(window: Window, numbers: list[int], queued: int, path: tuple[str, ...]) -> list[_Request]:
+    """Describe a short queue in full. Of a long one, describe the front, and sample the rest at equal distances."""
+    half, count = limits.WAITERS_ESTIMATED_MAX // 2, len(numbers)
+    front = numbers if count <= limits.WAITERS_ESTIMATED_MAX else numbers[:half]
+    requests = [_describe(window.waiting[number], path) for number in front]
+    if rest := queued - sum([request.units for request in requests]):
+        positions = [len(front) - 1 + (count - len(front)) * index // half for index in range(half + 1)]
+        samples = [_describe(window.waiting[numbers[position]], path) for position in positions]
+        for index, (one, other) in enumerate(pairwise(samples)):
+            # Take the quicker of a group's two ends, so that one odd waiter cannot send callers away for hours.
+            deadline_ms = min(one.deadline_ms or other.deadline_ms, other.deadline_ms or one.deadline_ms)
+            quicker = one if one.limit * other.duration_ms > other.limit * one.duration_ms else other
+            if units := (rest + index) // half:
+                requests.append(_Request(units, quicker.limit, quicker.duration_ms, deadline_ms, is_group=True))
+    return requests
+
+
+def _describe(claim: ClaimRecord, path: tuple[str, ...]) -> _Request:
+    index = [item.path for item in claim.resources].index(path) if claim.windows_ms else 0
+    resource, duration_ms = claim.resources[index], claim.windows_ms[index] if claim.windows_ms else claim.mark_ms
+    return _Request(resource.count, resource.limit, duration_ms, claim.ends_at_ms)
+
+
+class _Forecast:
+    """Admits requests in order. Their units are numbered from 1, and the units in the window end with number 0."""
+
+    def __init__(self, window: Window, now_ms: int, excess: int) -> None:
+        self._served, self.now_ms = 0, now_ms
         self._window = window
-        self._passed_over = passed_over
-        self._path = resource.path
-        self._call = _Request(resource.count, resource.limit, duration_ms, INT_MAX)
-        absent = sorted(window.units_by_session.keys() & passed_over.sessions.keys())
-        self._queued = window.waiting_units - sum(map(window.units_by_session.__getitem__, absent))
-        excess = window.units if self._queued else window.units + resource.count - resource.limit
         self._freed = window.sum_first_units(excess)
+        self._runs: list[_Run] = []
 
-    def find_ready_ms(self) -> int:
-        """Return the time on the lease clock."""
-        follow = self._follow_queue if self._header.version >= versions.SHORT_ESTIMATES else self._follow_queue_v10
-        served, turn_ms = follow() if self._queued else (0, 0)
-        return max(turn_ms, self._find_time(served + self._call.units, self._call))
+    def admit(self, request: _Request) -> None:
+        """Serve a request unless it times out first. Of a group, serve the part that does not."""
+        if not self._runs or self._runs[-1][2:] != (request.limit, request.duration_ms):
+            self._runs.append(_Run(self._served, self.now_ms, request.limit, request.duration_ms))
+        units, at_ms = request.units, self._find_time(self._served + request.units)
+        if 0 < request.deadline_ms < at_ms:
+            if not request.is_group or self._find_time(self._served + 1) > request.deadline_ms:
+                return
+            numbers = range(self._served + 1, self._served + min(units, limits.SEMAPHORE_LIMIT_MAX))
+            units = bisect_right(numbers, request.deadline_ms, key=self._find_time)
+            at_ms = self._find_time(self._served + units)
+        self._served, self.now_ms = self._served + units, max(self.now_ms, at_ms)
 
-    def _follow_queue(self) -> tuple[int, int]:
-        """Return how many units the waiters will take, and when the last one gets its turn under its own limit."""
-        waiters = self._list_first(limits.WAITERS_ESTIMATED_MAX)
-        first, rest = waiters[0], self._queued
-        served, turn_ms = 0, min(first.deadline_ms, self._find_time(first.units, first))  # it stays even if in vain
-        for waiter in waiters:
-            rest -= waiter.units
-            if (at_ms := max(turn_ms, self._find_time(served + waiter.units, waiter))) <= waiter.deadline_ms:
-                served, turn_ms = served + waiter.units, at_ms
-        if rest:
-            model = self._choose_model(waiters[-1])
-            totals = range(served + 1, served + 1 + min(rest, limits.SEMAPHORE_LIMIT_MAX))
-            if in_time := bisect_right(totals, model.deadline_ms, key=lambda units: self._find_time(units, model)):
-                served, turn_ms = served + in_time, max(turn_ms, self._find_time(served + in_time, model))
-        return served, turn_ms
+    def _find_time(self, number: int) -> int:
+        """Return when a unit is admitted. Under a limit of L, it has to wait for the end of unit `number - L`."""
+        at_ms, later_ms, is_end = 0, 0, False
+        for after, start_ms, limit, duration_ms in self._runs[::-1]:
+            if number > after:
+                windows = (number - after - 1) // limit
+                later_ms += (windows + is_end) * duration_ms
+                at_ms, number, is_end = max(at_ms, start_ms + later_ms), number - (windows + 1) * limit, True
+        excess = self._window.units + number
+        return max(at_ms, self._window.find_end_ms(self._freed, excess) + later_ms) if excess > 0 else at_ms
 
-    def _choose_model(self, last_examined: _Request) -> _Request:
-        """Return what the rest of a long queue is assumed to be like: whichever of its two ends waits longer."""
-        newest = islice(reversed(self._window.waiting), limits.WAITERS_ESTIMATED_MAX)
-        present = islice(filterfalse(self._passed_over.claims.__contains__, newest), 1)
-        return max([last_examined, *map(self._describe, present)], key=lambda waiter: waiter.deadline_ms)
 
-    def _follow_queue_v10(self) -> tuple[int, int]:
-        """Up to state version 10, every waiter is assumed to have the caller's limit and duration."""
-        served, total, knows_timeouts = 0, self._queued, self._header.version >= versions.HOPELESS_PERMITS
-        for waiter in self._list_first(limits.WAITERS_COUNTED_MAX) if knows_timeouts else ():
-            if INT_MAX > waiter.deadline_ms < self._find_time(served + waiter.units, self._call):
-                total -= waiter.units
-            else:
-                served += waiter.units
-        return total, 0
+def _estimate_v10(
+    window: Window, numbers: list[int], queued: int, resource: Resource, duration_ms: int, now_ms: int
+) -> int:
+    """Up to state version 10, every waiter is examined, and is assumed to have the caller's limit and duration."""
+    limit, wanted = resource.limit, queued + resource.count
+    freed = window.sum_first_units(window.units + wanted - limit)
 
-    def _list_first(self, count: int) -> list[_Request]:
-        return list(map(self._describe, self._passed_over.first(self._window.waiting, count)))
+    def find_time(units: int) -> int:
+        windows, last_unit = divmod(units - 1, limit)
+        if (excess := window.units + last_unit + 1 - limit) <= 0:
+            return now_ms + windows * duration_ms
+        return window.find_end_ms(freed, excess) + windows * duration_ms
 
-    def _describe(self, number: int) -> _Request:
-        claim = self._window.waiting[number]
-        index = [item.path for item in claim.resources].index(self._path) if claim.windows_ms else 0
-        resource, duration_ms = claim.resources[index], claim.windows_ms[index] if claim.windows_ms else claim.mark_ms
-        return _Request(resource.count, resource.limit, duration_ms, claim.ends_at_ms or INT_MAX)
-
-    def _find_time(self, units: int, request: _Request) -> int:
-        """Return when this many more units will have been admitted, at the rate of a request."""
-        windows, last_unit = divmod(units - 1, request.limit)
-        excess = self._window.units + last_unit + 1 - request.limit
-        start_ms = self._window.find_end_ms(self._freed, excess) if excess > 0 else self._header.clock_ms
-        return start_ms + windows * request.duration_ms
+    served = 0
+    for number in numbers:
+        waiter = window.waiting[number]
+        units = next(item.count for item in waiter.resources if item.path == resource.path)
+        if waiter.ends_at_ms and waiter.ends_at_ms < find_time(served + units):
+            wanted -= units
+        else:
+            served += units
+    return find_time(wanted)

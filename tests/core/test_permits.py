@@ -16,6 +16,7 @@ from lessor.core.wire.requests import Notice, Response
 from lessor.core.wire.results import CANNOT_GROW, COUNT_TOO_LARGE, WAITING, NotHeld, PermitInfo, Throttled
 from lessor.core.wire.validation import check_operation
 
+from ..support.backlogs import drain
 from ..support.leases import check_consistent
 from ..support.marks import mark, permit, permits
 from .support.quotas import Marked, claim, exceeded_quota
@@ -222,18 +223,43 @@ def test_the_units_of_a_window_cannot_overflow(service):
 # --- the time to retry -----------------------------------------------------------------------------------------------
 
 
+def retry_until_admitted(service, call):
+    told_ms, waited_ms = service.run(call).retry_after_ms, 0
+    while isinstance(service.run(call), Throttled):
+        service.advance(1_000)
+        drain(service)
+        waited_ms += 1_000
+    return told_ms, waited_ms
+
+
 @pytest.mark.parametrize("waiters", [1, 3, 32, 33, 101])
 @pytest.mark.parametrize("wait_ms", [c.FOREVER, 1_500, 30_500])
 @pytest.mark.parametrize("limit", [2, 1_000])
 def test_the_time_to_retry_allows_for_the_limits_and_timeouts_of_waiters(service, waiters, wait_ms, limit):
     for _ in range(2 + waiters):
         service.run(permit("api", limit=2, wait_ms=wait_ms))
-    call, waited_ms = permit("api", limit=limit), 0
-    refusal = service.run(call)
-    while isinstance(service.run(call), Throttled):
-        service.advance(1_000)
-        waited_ms += 1_000
-    assert refusal.retry_after_ms == waited_ms
+    told_ms, waited_ms = retry_until_admitted(service, permit("api", limit=limit))
+    assert told_ms == waited_ms
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "queue",
+    [
+        [(500, 10, 1_500), (1, 10, c.FOREVER)],
+        [(40, 10, 1_500), (300, 10, c.FOREVER), (1, 10, 1_500)],
+        [(40, 10, c.FOREVER), (500, 100, c.FOREVER)],
+        [(31, 100, c.FOREVER), (1, 10, c.FOREVER), (300, 100, c.FOREVER)],
+        [(30, 100, c.FOREVER), (1, 2, c.FOREVER)],
+    ],
+)
+def test_the_time_to_retry_behind_unlike_waiters_is_never_late_and_at_least_half(service, queue):
+    service.run(permit("api", limit=queue[0][1], cost=queue[0][1]))
+    for count, limit, wait_ms in queue:
+        for _ in range(count):
+            service.run(permit("api", limit=limit, wait_ms=wait_ms))
+    told_ms, waited_ms = retry_until_admitted(service, permit("api", limit=max(limit for _, limit, _ in queue)))
+    assert waited_ms / 2 <= told_ms <= waited_ms
 
 
 # --- waiters that cannot fit in time ---------------------------------------------------------------------------------

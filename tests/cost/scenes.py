@@ -67,6 +67,7 @@ SHAPES = {
     "combined permits": lambda n: [two_rates(str(n))],
     "permits that cannot fit": lambda n: [rate(wait_ms=60_000)],
     "large permits that cannot fit": lambda n: [rate(2 * COST + n % 50, wait_ms=60_000 + n)],
+    "unlike permits that cannot fit": lambda n: [rate(50 * COST, 200_000) if n % 2 else rate(5 * COST, 60_000)],
     "permits that cannot fit elsewhere": lambda n: [two_rates("exhausted", wait_ms=60_000)],
     "observers": lambda n: [lock(Resource(LOCK, OBSERVE))],
     "observers above": lambda n: [lock(Resource(LOCK[:1], OBSERVE))],
@@ -125,7 +126,8 @@ class Scene(StateDriver):
             for _ in range(waiters):
                 self.run(lock(("own", str(first)), task=self.last_number), self.idle)
         self.run(permit("user", "exhausted", limit=1, per_ms=WINDOW_MS))
-        self.permit = min(self.run(rate()).token for _ in range(PERMITS))
+        self.permit = min(self.run(rate()).token for _ in range(PERMITS - 10))
+        self.run(replace(rate(10 * COST), mark_ms=100_000))  # it ends between the timeouts of unlike waiters
 
     def token(self, first, index):
         """Return a lease's token, and then those of its successors."""

@@ -146,8 +146,8 @@ class PermitWaiters(Waiters):
             heapq.heappush(heads, (self._find_head(namespace, item.path), item.path))
 
     def _find_revivable(self, namespace: str, path: tuple[str, ...], after: int) -> int:
-        number, examined = self._marks.window(namespace, path).find_revivable(after)
-        self._context.budget -= examined // limits.PERMITS_SCANNED_MAX
+        number, cost = self._marks.window(namespace, path).find_revivable(after)
+        self._context.budget -= cost
         return number
 
     # --- moving a waiter ---------------------------------------------------------------------------------------------

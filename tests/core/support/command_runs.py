@@ -34,6 +34,7 @@ from lessor.core.wire.commands import (
     NamespaceConfig,
     OpenSession,
     PutRegister,
+    Release,
     RenewMany,
     ReportDisconnects,
     Transact,
@@ -242,6 +243,9 @@ class _Run:
             token = self.node.state.header.last_token
             self.node.now_ms += 1
             self._send(client, RenewMany(tuple(range(max(token - 3, 0), token + 1)), 60_000, client.session, 0))
+        if client.session % 3 == 0:  # a write that depends on a lease which the same transaction releases
+            token = self.node.state.header.last_token
+            self._send(client, Transact((), (Release(token), PutRegister("default", (*paths[-1], "r"), token, 0, b""))))
 
     def _give_rights(self) -> None:
         """Let the restricted keys in, again and again, since other operations revoke their rights."""

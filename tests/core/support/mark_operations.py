@@ -6,7 +6,7 @@ from typing import Any
 
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import causes, versions
-from lessor.core.wire.access import Allow, Quota, Revoke
+from lessor.core.wire.access import Allow, Grant, Quota, Revoke, Right
 from lessor.core.wire.commands import (
     FOREVER,
     AlterNamespace,
@@ -101,6 +101,7 @@ def _draw_for_result(rng: Random, state: StateMachine, namespace: str, path: tup
             *[Complete(lease.token, 0, 0, "", fingerprint, data) for lease in leases[:2]] * 3,
             *[CompleteLate(namespace, path, "h1", 3_000, fingerprint, data)] * 2,
             *[ReadResult(namespace, path, fingerprint, size) for size in (0, 2, 3_000)],
+            Allow(name, b"", (Grant(Right.SEE, namespace, ()),)),  # which must not reveal any result
             Allow(name, b"", (), bytes_max=rng.choice((0, state.context.size.bytes_by_owner.get(name, 0) + 3_000))),
         ]
     )

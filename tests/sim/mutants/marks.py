@@ -10,7 +10,7 @@ from lessor.client.sansio.acquire import AcquireTable
 from lessor.client.shared import periods
 from lessor.client.states import Loss
 from lessor.core import limits
-from lessor.core.state import loading, restore
+from lessor.core.state import loading, mark_commands, restore
 from lessor.core.state.claim_commands import ClaimCommands
 from lessor.core.state.context import Context, failed
 from lessor.core.state.elapsed_marks import ElapsedMarks
@@ -247,7 +247,7 @@ def _permit_withheld(*_: Any, **_options: Any) -> None:
     return None
 
 
-@_wraps(Window, "estimate_ready_ms", "`retry_after` is too short", ExactWindows)
+@_wraps(mark_commands, "estimate_ready_ms", "`retry_after` is too short", ExactWindows)
 def _retry_too_early(estimate: Around, *args: Any, **kwargs: Any) -> int:
     return estimate(*args, **kwargs) - 1
 

@@ -10,6 +10,7 @@ from lessor.client.sansio.protocol import Protocol
 from lessor.core import limits
 from lessor.core.gateway import Gateway
 from lessor.core.gateway.connections import SessionConnections
+from lessor.core.state import mark_commands
 from lessor.core.state.absences import Absences
 from lessor.core.state.claim_commands import ClaimCommands
 from lessor.core.state.deadlocks import DeadlockDetector
@@ -20,7 +21,6 @@ from lessor.core.state.passed_over import PassedOver
 from lessor.core.state.pools import Pools
 from lessor.core.state.queues import Queues
 from lessor.core.state.records import ClaimRecord
-from lessor.core.state.retry_times import RetryEstimate
 from lessor.core.state.sessions import Session, Sessions
 from lessor.core.state.wait_graph import WaitGraph
 from lessor.core.state.waiters.base import Waiters
@@ -249,11 +249,10 @@ def _hopeless_for_good(*_: Any) -> int:
     return INT_MAX
 
 
-@_wraps(RetryEstimate, "_find_time", "hopeless claims inflate `retry_after`", PermitQueues, **PERMITS)
-def _retry_after_inflated(find_time: Around, self: RetryEstimate, units: int, request: Any) -> Any:
-    hopeless = sum(claim.resources[0].count for claim in (self._window.hopeless or {}).values())
-    self._freed = self._window.sum_first_units(self._window.units)
-    return find_time(self, units + hopeless, request)
+@_wraps(mark_commands, "estimate_ready_ms", "hopeless claims inflate `retry_after`", PermitQueues, **PERMITS)
+def _retry_after_inflated(estimate: Around, header: Any, window: Window, absent: Any, call: Resource, ms: int) -> Any:
+    units = sum(claim.resources[0].count for claim in (window.hopeless or {}).values())
+    return estimate(header, window, absent, replace(call, count=call.count + units), ms)
 
 
 @_wraps(Protocol, "permit_usable_until_ms", "a permit's age counts from when it is read", FreshPermits, **STALLS)
