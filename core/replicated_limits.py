@@ -318,6 +318,9 @@ PINGS_MERGED_MAX: Final = 4_000
 DEAD_CLIENTS_PER_COMMAND_MAX: Final = 1_000
 """Dead clients that a local directory's node reports in one command. Each starts a sweep; see `SWEEPS_MAX`."""
 
+DEATHS_PER_REPORT_MAX: Final = 64
+"""Deaths in one client's report: the workers of a large host. Every node hashes each secret, even an unknown one."""
+
 BATCH_COMMANDS_MAX: Final = 512
 """Commands per slot. Beyond this, the commit is no longer the dominant cost."""
 

@@ -48,6 +48,10 @@ _ADDED_COLUMNS: Final[dict[str, dict[str, int | str]]] = {
 
 _VERSION_9_COLUMNS: Final = _ADDED_COLUMNS | {"claims": _ADDED_COLUMNS["claims"] | {"mark_ms": 0}}
 
+_UP_TO_VERSION_10: Final = {
+    name: added | VERSION_10_COLUMNS.get(name, {}) for name, added in _VERSION_9_COLUMNS.items()
+}
+
 _FLAGS: Final = ("detached", "unconfirmed", "picked", "hopeless", "orphaned")
 
 _to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
@@ -248,6 +252,10 @@ class _Format:
             self.records.append(TableCodec("renewals", RenewalRecord, RENEWAL_COLUMNS, {}))
 
 
+_format_with_all_tables: Final = partial(
+    _Format, has_intervals=True, has_renewals=True, has_archive=True, has_marks=True, has_pools=True, has_results=True
+)
+
 FORMATS: Final = {
     "m002_state_version_2": _Format({}, has_intervals=False),
     "m006_byte_quotas": _Format(
@@ -273,14 +281,9 @@ FORMATS: Final = {
     "m013_waiting": _Format(
         _VERSION_9_COLUMNS, has_intervals=True, has_renewals=True, has_archive=True, has_marks=True
     ),
-    None: _Format(
-        {name: added | VERSION_10_COLUMNS.get(name, {}) for name, added in _VERSION_9_COLUMNS.items()},
-        has_intervals=True,
-        has_renewals=True,
-        has_archive=True,
-        has_marks=True,
-        has_pools=True,
-        has_results=True,
+    "m014_verifiers": _format_with_all_tables(_UP_TO_VERSION_10),
+    None: _format_with_all_tables(
+        _UP_TO_VERSION_10 | {name: _UP_TO_VERSION_10[name] | {"verifier": 0} for name in ("sessions", "claims")}
     ),
 }
 """The format to use, keyed by the database's pending migration."""

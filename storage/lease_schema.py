@@ -17,6 +17,7 @@ REQUIRED_BY_VERSION: Final = {
     "m011_start_revision": versions.START_REVISION,
     "m012_marks": versions.MARKS,
     "m013_waiting": versions.POOL_WAITS,
+    "m014_verifiers": versions.DEATH_REPORTS,
 }
 """The state version that requires each deferred migration. Below that version, a node can still be downgraded."""
 
@@ -166,3 +167,10 @@ def m013_waiting(db: sqlite_utils.Database) -> None:
     for table, columns in VERSION_10_COLUMNS.items():
         for column, default in columns.items():
             db.table(table).add_column(column, type(default), not_null_default=default)
+
+
+@SCHEMA.migrations()
+def m014_verifiers(db: sqlite_utils.Database) -> None:
+    """Add the columns that state version 11 requires."""
+    for table in ("sessions", "claims"):
+        db.table(table).add_column("verifier", int, not_null_default=0)

@@ -293,6 +293,11 @@ def _draw_operation(rng: Random, log: Log, client: Client) -> Any:
         running = [claim.token for claim in log.state.claims.records() if claim.token and claim.mark_ms]
         choices += [c.Complete(pick(running or [token]), 0, 0, "", fingerprint, data)] * 4
         choices += [c.CompleteLate(namespace, path, new_claim.holder, 500, fingerprint, data)] * 2
+    if VERSION >= 11:
+        from lessor.core.wire.verifiers import derive_verifier  # noqa: PLC0415 - earlier releases lack it
+
+        secret = bytes([rng.randrange(3)]) * 16
+        choices += [*[c.BindSession(derive_verifier(secret))] * 6, c.ReportDeaths((secret,))]
     return pick(choices)
 
 

@@ -98,7 +98,8 @@ class ClientPool:
             await entry.client.close()
 
     def _connect(self, namespace: str) -> Client:
-        return connect(self.endpoints, namespace, description="lessor web")
+        # The holders are remote programs, so the death of this process must not end their leases.
+        return connect(self.endpoints, namespace, description="lessor web", session_dir="")
 
     async def _evict_if_full(self) -> None:
         while len(self._entries) >= limits.WEB_NAMESPACES_MAX:

@@ -38,7 +38,9 @@ class LoopEngine:
         self._in_turn = False
         self._retire_timeout_ms = 0
         self._is_collected = False  # the client was dropped, not closed
-        self._pump = Pump(protocol, watch=self._watch, unwatch=self._unwatch)
+        self._pump = Pump(
+            protocol, watch=self._watch, unwatch=self._unwatch, wake=lambda: call_soon(self.loop, self.wake)
+        )
         self._turn_scheduled = False
         self._readers = ReaderSet(self.loop, on_readable=self._on_readable)
         self._timer: asyncio.Handle | None = None

@@ -67,6 +67,7 @@ class LeaseClient(AdminClient):
         session: str | None = None,
         auto_ping: bool = True,
         key: str | PathLike[str] | None = None,
+        session_dir: str | PathLike[str] | None = None,
     ) -> None:
         """Create a client. It connects on first use.
 
@@ -86,6 +87,9 @@ class LeaseClient(AdminClient):
                 sending requests, such as `ping`, or is waiting for a lease.
             key: the line that `lessor keys issue` printed, or the path of a private key file. Defaults to LESSOR_KEY,
                 or else to the key that LESSOR_SECRET gives. Pass an empty string to use no key.
+            session_dir: a directory that the clients on this host share. If this process dies, any of them frees its
+                locks at once, before their deadlines. Do not set it if a subprocess or a request in flight must stay
+                covered by the lock. Defaults to LESSOR_SESSION_DIR. Pass an empty string to use none.
 
         Raises:
             BadRequest: an argument is invalid.

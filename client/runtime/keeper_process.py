@@ -36,7 +36,7 @@ def main() -> int:
     shared = memoryview(mmap.mmap(int(sys.argv[1]), 8 * SLOT_COUNT)).cast("q")
     parent = _Parent(config["parent"])
     description = f"keeper of process {config['parent']}"
-    with connect(config["endpoints"], "default", description=description, key=config["key"]) as client:
+    with connect(config["endpoints"], "default", description=description, key=config["key"], session_dir="") as client:
         try:
             lease = client._resume(parse_ticket(config["ticket"]), LeaseTerms(), on_lost=None, adopt=False)  # noqa: SLF001
         except LeaseLost:

@@ -8,6 +8,7 @@ from ...core.errors import LessorError
 from ...core.wire.commands import (
     OpenSession,
     Operation,
+    ReportDeaths,
 )
 from ...core.wire.results import Result
 from ...core.wire.traits import TRAITS
@@ -73,7 +74,7 @@ class Call:
     def requires_single_cluster(self) -> bool:
         """Whether the request is unsafe to send while the endpoints belong to different clusters."""
         return self.uses_external_token or not (
-            TRAITS[type(self.operation)].upkeep or type(self.operation) is OpenSession
+            TRAITS[type(self.operation)].upkeep or type(self.operation) in (OpenSession, ReportDeaths)
         )
 
     def renumber(self) -> None:

@@ -14,6 +14,7 @@ from ...core.wire import versions
 from ...core.wire.commands import (
     Adopt,
     AttachSession,
+    BindSession,
     Cancel,
     ClaimRequest,
     CloseSession,
@@ -372,7 +373,7 @@ class SessionManager:
         for call in _close_last(calls):
             self._requests.forget(call)
             match call.operation:
-                case Ping() | Withdraw():
+                case Ping() | Withdraw() | BindSession():
                     call.on_done(Unavailable("the session ended", indefinite=False))
                 case Cancel():
                     call.on_done(Cancelled(ClaimPhase.GONE))

@@ -42,6 +42,7 @@ class SessionOptions:
     request_timeout: Duration
     description: str
     detect_deadlocks: bool
+    session_dir: str | os.PathLike[str] | None
 
     @classmethod
     def pick(cls, arguments: Mapping[str, Any]) -> Self:
@@ -49,7 +50,11 @@ class SessionOptions:
         return cls(*[arguments[field.name] for field in fields(cls)])
 
     def to_pairs(self) -> tuple[tuple[str, Any], ...]:
-        return tuple([(field.name, getattr(self, field.name)) for field in fields(self)])
+        """Omit `session_dir` unless it is set, so that these settings equal those that earlier releases pickled."""
+        pairs = {field.name: getattr(self, field.name) for field in fields(self)}
+        if (directory := pairs.pop("session_dir")) is not None:
+            pairs["session_dir"] = _resolve_session_dir(directory)
+        return tuple(pairs.items())
 
 
 class Options(TypedDict, total=False):
@@ -60,6 +65,7 @@ class Options(TypedDict, total=False):
     request_timeout: Duration
     description: str
     detect_deadlocks: bool
+    session_dir: str | os.PathLike[str] | None
     session: str | None
     auto_ping: bool
     key: str | os.PathLike[str] | None
@@ -96,6 +102,7 @@ class ClientConfig:
         check_flag("auto_ping", auto_ping)
         self.detect_deadlocks = options.detect_deadlocks
         self._auto_ping = auto_ping
+        self._session_dir = _resolve_session_dir(options.session_dir)
         self._session_timeout_ms = to_milliseconds(
             options.session_timeout, "session timeout", limits.SESSION_TIMEOUT_MS_MIN, limits.SESSION_TIMEOUT_MS_MAX
         )
@@ -121,6 +128,7 @@ class ClientConfig:
             self.request_timeout_ms / 1000,
             self._description,
             self.detect_deadlocks,
+            None if options.session_dir is None else self._session_dir,
         )
 
     @property
@@ -148,7 +156,17 @@ class ClientConfig:
         )
         protocol.on_session_end = self.on_session_end
         protocol.credentials = self._credentials
+        protocol.session_dir = self._session_dir
         return protocol
+
+
+def _resolve_session_dir(given: object) -> str:
+    """Return an absolute path, so that a change of the working directory has no effect, or "" if there is none."""
+    path = os.environ.get("LESSOR_SESSION_DIR", "") if given is None else given
+    path = os.fspath(path) if isinstance(path, os.PathLike) else path
+    if not isinstance(path, str) or "\0" in path:
+        raise BadRequest(f"session_dir must be the path of a directory, such as '/run/shop/lessor', got {given!r:.80}")
+    return path and os.path.abspath(os.path.expanduser(path))  # noqa: PTH100, PTH111 - `Path` raises without a home
 
 
 @lru_cache(1)  # `gethostname` releases the GIL, and reacquiring it is slow with many threads

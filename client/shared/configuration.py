@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from os import PathLike
 
 from ...core import limits
 from ...core.endpoints import DEFAULT_ENDPOINTS, split_url
@@ -27,6 +28,7 @@ def configure(
     description: str = "",
     detect_deadlocks: bool = False,
     telemetry: bool = False,
+    session_dir: str | PathLike[str] | None = None,
 ) -> None:
     """Configure the default client, which `lessor.lock`, `lessor.aio.lock` and locked transactions use.
 

@@ -3,7 +3,7 @@
 import logging
 from typing import Final
 
-from ...core.wire.commands import Ping, Renew, RenewMany, Withdraw
+from ...core.wire.commands import BindSession, Ping, Renew, RenewMany, ReportDeaths, Withdraw
 from ..runtime.engine_log import log_from_engine
 from ..sansio.calls import Call
 from ..sansio.protocol import Protocol
@@ -86,7 +86,8 @@ class WatchLog:
 
 
 def _find_oldest_call(protocol: Protocol) -> Call | None:
-    background = (Renew, RenewMany, Withdraw) if protocol.has_queued_claims else (Renew, RenewMany, Withdraw, Ping)
+    upkeep = Renew, RenewMany, Withdraw, BindSession, ReportDeaths
+    background = upkeep if protocol.has_queued_claims else (*upkeep, Ping)
     pending = [
         call for call in protocol.list_calls() if not call.abandoned and not isinstance(call.operation, background)
     ]

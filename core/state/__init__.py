@@ -28,6 +28,7 @@ The path of a free lock
    events. The learner sends those, and saves the changed records later.
 7. A renewal moves the deadline. A release or an expiry calls `Endings.end` in `endings.py`, which frees the name. An
    expiry also leaves a record in `tombstones.py`, which blocks the name during any lock delay.
+8. If another client proves that the holder has died, `deaths.py` ends the lease early. `verifier_index.py` finds it.
 
 The path of a waiter
 --------------------

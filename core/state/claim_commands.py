@@ -224,6 +224,7 @@ class ClaimCommands:
                 self._context.stats.losses[causes.TAKEN_OVER] += 1
             self._claims.remove_from_session(claim, describe_takeover(claim, adopter))
             claim.session, claim.last_session, claim.last_attach = adopter, 0, 0
+            self._claims.set_verifier(claim, 0)  # the death of its former holder no longer ends it (P4)
             session.claims[claim.claim] = None
             claim.chain = 0  # we do not know which task in the new session will use the lease
             if not claim.ttl_ms:  # bind it to the new session, even if only a pin was keeping it alive

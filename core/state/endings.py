@@ -179,6 +179,8 @@ class Endings:
                 record = self._sessions[claim.session].record
                 claim.orphaned = True
                 claim.unresponsive_since_ms = record.unresponsive_since_ms or self._sessions.last_heard_ms(record)
+            if cause == causes.SESSION_EXPIRED and not claim.detached:
+                self._claims.set_verifier(claim, self._sessions[claim.session].record.verifier)
             claim.detached, claim.session, claim.unconfirmed = True, 0, False
             self._claims.changed[claim.claim] = None
         elif cause == causes.SESSION_ENDED:  # by an operator, so the client may still be running

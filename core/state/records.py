@@ -107,7 +107,7 @@ class CachedReply:
     result: Result
 
 
-@wire(122, added=3)
+@wire(122, added=4)
 @dataclass(slots=True)
 class SessionRecord:
     """A client session, charged to the key that opened it.
@@ -118,6 +118,8 @@ class SessionRecord:
 
     `unresponsive_since_ms` is 0 unless there is evidence that the client has gone. Its waiters then keep their turns
     until `grace_ends_ms`, which is 0 before and afterwards. See `absences`.
+
+    `verifier` is 0 unless the attached client has a session file, with which others can report its death.
     """
 
     session: int
@@ -133,13 +135,14 @@ class SessionRecord:
     owner: KeyName = ""
     unresponsive_since_ms: int = 0
     grace_ends_ms: int = 0
+    verifier: int = 0
 
     @property
     def is_absent(self) -> bool:
         return self.unresponsive_since_ms > 0 and not self.grace_ends_ms
 
 
-@wire(123, added=12)
+@wire(123, added=13)
 @dataclass(slots=True)
 class ClaimRecord:
     """A request for a lease. Its fencing token is 0 while it is waiting, and nonzero once it has been granted.
@@ -165,6 +168,7 @@ class ClaimRecord:
         windows_ms: if it waits for several permits, the duration of each. `mark_ms` is then the shortest.
         queues: for such a claim, a bit for each of its resources in whose queue it has a place. If it is hopeless,
             those are the queues that it would rejoin.
+        verifier: that of the session that the lease has outlived, unless it was detached before; otherwise 0.
     """
 
     claim: int
@@ -194,6 +198,7 @@ class ClaimRecord:
     unresponsive_since_ms: int = 0
     windows_ms: Windows = ()
     queues: int = 0
+    verifier: int = 0
 
     @property
     def is_observer(self) -> bool:

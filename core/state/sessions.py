@@ -26,6 +26,7 @@ from .passed_over import PassedOver
 from .records import CachedReply, ClaimRecord, SessionRecord
 from .size import record_bytes, reply_bytes
 from .sorted_set import SortedSet
+from .verifier_index import VerifierIndex
 
 
 @dataclass(slots=True)
@@ -92,6 +93,7 @@ class Sessions:
         self._context = context
         self._deadlines = deadlines
         self.by_number: dict[int, Session] = {}
+        self.by_verifier = VerifierIndex()
         self._by_key: dict[bytes, int] = {}
         self._numbers: list[int] = []  # sorted, for pagination; may include ended sessions
         self.get: Callable[[int], Session | None] = self.by_number.get
@@ -179,6 +181,7 @@ class Sessions:
             record.attach = operation.attach
             record.acked_below = record.refused_below = operation.attach * REQUEST_NUMBERS_PER_ATTACH
             self._evict_replies(session, list(session.replies))
+            self.bind(session, 0)  # nor does its death end the session (P4)
             if operation.new_key:
                 del self._by_key[record.key]
                 record.key, session.proof = operation.new_key, derive_proof(operation.new_key)
@@ -193,11 +196,19 @@ class Sessions:
         )
         return SessionOpened(record.session, record.expires_at_ms, record.attach)
 
+    def bind(self, session: Session, verifier: int) -> None:
+        record = session.record
+        self.by_verifier.remove(record.verifier, record.owner, record.session)
+        record.verifier = verifier
+        self.by_verifier.add(verifier, record.owner, record.session)
+        self.changed[record.session] = None
+
     def add(self, session: Session) -> None:
         """Add a session. Its number must be higher than all previous ones."""
         record = session.record
         self.by_number[record.session] = session
         self._by_key[record.key] = record.session
+        self.by_verifier.add(record.verifier, record.owner, record.session)
         self._numbers.append(record.session)
         self.count_by_namespace[record.namespace] += 1
         adjust_count(self.count_by_owner, record.owner, 1)
@@ -214,6 +225,7 @@ class Sessions:
         if record.unresponsive_since_ms:
             self.mark_responsive(session)
         del self.by_number[record.session]
+        self.by_verifier.remove(record.verifier, record.owner, record.session)
         del self._by_key[record.key]
         if len(self._numbers) > 2 * len(self.by_number) + limits.STALE_ENTRIES_MIN:
             self._numbers = sorted(self.by_number)

@@ -56,6 +56,8 @@ TRAITS: Final[dict[type, Traits]] = {
     c.AttachSession:         Traits(v.FIRST,                Kind.CONTROL, Resend.ALWAYS,   _N, _Y, _N, _N, _N),
     c.CloseSession:          Traits(v.FIRST,                Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
     c.EndSession:            Traits(v.FIRST,                Kind.CONTROL, Resend.LOCAL,    _N, _N, _N, _Y, _N),
+    c.BindSession:           Traits(v.DEATH_REPORTS,        Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
+    c.ReportDeaths:          Traits(v.DEATH_REPORTS,        Kind.CONTROL, Resend.LOCAL,    _N, _Y, _N, _N, _N),
     c.Ping:                  Traits(v.FIRST,                Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
     c.KeepAlive:             Traits(v.FIRST,                Kind.CONTROL, Resend.LOCAL,    _N, _N, _N, _N, _N),
     c.Claim:                 Traits(v.FIRST,                Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N),

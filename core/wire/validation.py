@@ -23,6 +23,7 @@ from .commands import (
     AlterNamespace,
     Amend,
     AttachSession,
+    BindSession,
     Break,
     Cancel,
     Check,
@@ -64,6 +65,7 @@ from .commands import (
     Release,
     Renew,
     RenewMany,
+    ReportDeaths,
     ResizeSemaphore,
     Step,
     TokenHeld,
@@ -120,6 +122,12 @@ def check_operation(operation: Operation) -> None:
             pass  # it has no fields
         case EndSession(session):
             _check_number("session", session)
+        case BindSession(verifier):
+            _check_range("a verifier", verifier, 1, INT_MAX)
+        case ReportDeaths(secrets):
+            _check_range("the number of deaths", len(secrets), 1, limits.DEATHS_PER_REPORT_MAX)
+            if not all(type(secret) is bytes and len(secret) == limits.SESSION_KEY_BYTES for secret in secrets):
+                raise BadRequest(f"the secret of a session file must be {limits.SESSION_KEY_BYTES} bytes")
         case KeepAlive():
             raise BadRequest("KeepAlive is reserved for gateways; clients must send Ping")
         case Ping(claims):

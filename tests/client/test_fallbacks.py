@@ -7,7 +7,7 @@ import pytest
 from lessor.client.shared import local, settings
 from lessor.client.shared.feed import Feed
 from lessor.client.shared.notify import run_inline
-from lessor.client.shared.presence import Presence
+from lessor.client.shared.presence import LocalPresence
 from lessor.transport import sockets
 from lessor.transport.feed_subscriber import FeedSubscriber
 
@@ -50,7 +50,7 @@ def test_a_client_of_a_local_node_without_a_folder_for_sessions_carries_on_silen
     client = world.client()
     world.finish(client.acquire())
     protocol = SimpleNamespace(session=client.protocol.session, ends_with_process=True, local_node=None)
-    Presence(tmp_path, protocol).update()
+    LocalPresence(tmp_path, protocol).update()
     assert (list(tmp_path.iterdir()), caplog.records) == ([], [])
 
 

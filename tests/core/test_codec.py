@@ -139,10 +139,10 @@ joined_as epoch refusal incarnation last_token progress conditions listening
 cluster members sweeps grant_from start_revision
 121 CachedReply number result
 122 SessionRecord session key timeout_ms description expires_at_ms acked_below refused_below replies namespace \
-attach owner unresponsive_since_ms grace_ends_ms
+attach owner unresponsive_since_ms grace_ends_ms verifier
 123 ClaimRecord claim namespace resources holder data session detached ttl_ms since_ms token ends_at_ms max_hold_ms \
 hold_until_ms chain watermark owner last_session last_attach unconfirmed mark_ms pool picked hopeless \
-orphaned unresponsive_since_ms windows_ms queues
+orphaned unresponsive_since_ms windows_ms queues verifier
 124 TombstoneRecord number claim namespace resources holder token since_ms ended_at_ms closed_until_ms why cause owner
 125 SemaphoreRecord number namespace path limit data owner
 126 PinRecord number namespace path entities owner
@@ -253,6 +253,9 @@ orphaned unresponsive_since_ms windows_ms queues
 245 Blocker depth blocks reason path claims tombstones host pins limit units
 246 Blockers claim blockers complete
 247 ClockSample clock_ms wall_ms last_claim last_token term leader
+248 BindSession verifier
+249 ReportDeaths secrets
+250 DeathsReported refused is_complete
 """
 """Codes used on disk and on the wire. Lines may be added, but a released code never changes its meaning."""
 

@@ -7,6 +7,7 @@ from lessor.core.wire import commands as c
 from lessor.core.wire import inspection, versions
 from lessor.core.wire.access import Allow, Grant, ListKeys, Revoke, Right
 from lessor.core.wire.resources import COUNT, OBSERVE, READ, Resource
+from lessor.core.wire.verifiers import derive_verifier
 
 from ..support.backlogs import drain
 from ..support.leases import NAMESPACE as NS
@@ -17,6 +18,7 @@ LOCK, SHARED, UNITS, RATE = ("gpu", "0000"), ("shared",), ("units",), ("api",)
 WINDOW_MS, COST, TTL_MS = 600_000, 10, 1_200_000
 PERMITS = limits.BATCH_COMMANDS_MAX
 RIGHTS = (Grant(Right.HOLD, NS, ()),)
+SECRET = bytes(16)
 SCOPE = inspection.Scope(NS, (), 60_000)
 
 ALONE, AWAITED, MUCH_AWAITED = 1_000, 2_000, 3_000
@@ -111,6 +113,7 @@ class Scene(StateDriver):
         self.run(c.CreateNamespace(NS, c.NamespaceConfig(lock_delay_ms=10_000)))
         self.run(c.CreateSemaphore(NS, UNITS, 1, b""))
         self.run(Allow("team", bytes(32), RIGHTS))
+        self.run(c.BindSession(derive_verifier(SECRET)))
         self.lease = self.run(replace(once(*LOCK, ttl_ms=TTL_MS), chain=9))
         self.unit = self.run(lock(Resource(UNITS, COUNT, 1)))
         self.reader = self.run(lock(Resource(SHARED, READ)))
@@ -194,6 +197,8 @@ ROWS = {
     "close the holder": lambda s, i: c.CloseSession(),
     "end the crowd": lambda s, i: c.EndSession(s.crowd),
     "report a death": lambda s, i: c.ReportHost(0, (s.holder, 0, s.get_session(s.holder).proof)),
+    "bind a session": lambda s, i: c.BindSession(1 + i),
+    "report a dead sibling": lambda s, i: c.ReportDeaths((SECRET,)),
     "report a disconnect": lambda s, i: c.ReportDisconnects((s.crowd,)),
     "upgrade": lambda s, i: c.Upgrade(versions.LATEST, 77),
     "create a semaphore": lambda s, i: c.CreateSemaphore(NS, LOCK, 1, b""),

@@ -222,7 +222,7 @@ def test_a_client_warns_if_its_death_cannot_be_proven(client, caplog, monkeypatc
     def refuse(*_):
         raise OSError(errno.EROFS, "Read-only file system")
 
-    monkeypatch.setattr("lessor.client.shared.presence.SessionFile", refuse)
+    monkeypatch.setattr("lessor.client.shared.presence.create_local_file", refuse)
     assert client.acquire("job").held
     until(lambda: "its locks last until they expire" in caplog.text, "the warning")
 
@@ -245,7 +245,7 @@ def test_a_client_that_closes_without_a_node_frees_its_locks(directory, endpoint
 
 
 def test_only_a_sealed_and_unlocked_file_proves_a_death(tmp_path):
-    alive, removed, dead = (session_files.SessionFile(tmp_path, (number, 0, 7)) for number in (1, 2, 3))
+    alive, removed, dead = (session_files.create_local_file(tmp_path, (number, 0, 7)) for number in (1, 2, 3))
     os.link(tmp_path / "2-0-7", tmp_path / "kept")  # as if the node had opened it just before
     removed.remove()
     (tmp_path / "kept").rename(tmp_path / "2-0-7")

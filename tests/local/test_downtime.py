@@ -9,7 +9,7 @@ import time
 import pytest
 
 import lessor
-from lessor.transport.local import downtime
+from lessor.platforms import boot_id
 from lessor.transport.local.downtime import format_note, measure_downtime_ns
 
 from ..support.waiting import until
@@ -40,8 +40,8 @@ def test_a_damaged_note_proves_nothing(note):
 
 def test_a_boot_id_that_a_container_has_mounted_proves_no_reboot(tmp_path, monkeypatch):
     (fake := tmp_path / "boot_id").write_text("made up\n")
-    monkeypatch.setattr(downtime, "_BOOT_ID", fake)
-    assert downtime._read_boot_id() == ""
+    monkeypatch.setattr(boot_id, "_BOOT_ID", fake)
+    assert boot_id.read_boot_id() == ""
 
 
 @pytest.mark.parametrize("is_killed", [False, True])

@@ -104,6 +104,9 @@ def test_each_migration_waits_for_its_state_version(directory: DataDirectory) ->
         assert tables._database.pending_migration == "m013_waiting"
         state.header.version = 10
         tables.save(state)
+        assert tables._database.pending_migration == "m014_verifiers"
+        state.header.version = 11
+        tables.save(state)
         assert tables._database.pending_migration is None
     assert load(directory).snapshot() == state.snapshot()
 

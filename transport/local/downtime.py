@@ -7,16 +7,15 @@ It names the entry's slot, and counts only if the journal ends there: a copy, or
 
 import os
 import sys
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ...platforms.boot_id import read_boot_id
 from ...platforms.clock import continuous_ns
 from ...platforms.files import O_BINARY, O_NOFOLLOW
 
 _NOTE_BYTES: Final = 96
 
-_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 _TIME_OFFSETS: Final = Path("/proc/self/timens_offsets")
 
 
@@ -41,7 +40,7 @@ class DowntimeClock:
     """The note of one directory. Only its node may open it."""
 
     def __init__(self, path: Path) -> None:
-        self._boot, self._offset_ns = _read_boot_id(), _read_clock_offset_ns()
+        self._boot, self._offset_ns = read_boot_id(), _read_clock_offset_ns()
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | O_BINARY | O_NOFOLLOW, 0o600)
         self._previous_note = os.read(self._fd, _NOTE_BYTES)
 
@@ -57,14 +56,6 @@ class DowntimeClock:
         if self._offset_ns is not None:
             os.lseek(self._fd, 0, os.SEEK_SET)
             os.write(self._fd, format_note(slot, self._boot, continuous_ns() - self._offset_ns))
-
-
-def _read_boot_id() -> str:
-    """Return the kernel's boot ID, or "". LXC and systemd-nspawn mount one of their own, which proves no reboot."""
-    with suppress(OSError):
-        if _BOOT_ID.stat().st_dev == Path("/proc/self/stat").stat().st_dev:
-            return _BOOT_ID.read_text(encoding="ascii").strip()
-    return ""
 
 
 def _read_clock_offset_ns() -> int | None:

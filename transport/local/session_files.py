@@ -1,4 +1,4 @@
-"""Lets the node of a local directory ask the kernel which clients have died.
+"""Asks the kernel which clients have died, for the node of a local directory or for a `session_directory`.
 
 A client locks one file for its session, and the kernel releases that lock when the process ends. Every doubt counts as
 life, so that the TTL applies: a file that is missing, empty, unreadable or a copy proves nothing.
@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from ...platforms import native
 from ...platforms.file_locks import try_lock, unlock
@@ -28,26 +28,34 @@ def _to_path(folder: Path, attachment: Attachment) -> Path:
     return folder / "-".join(map(str, attachment))
 
 
-def _seal(fd: int) -> bytes:
-    """Return what a file must contain to count. It is written under the lock, and does not fit a copy."""
-    return b"%d\n" % os.fstat(fd).st_ino
+def _seal(fd: int, origin: bytes) -> bytes:
+    """Return what a file must begin with to count. It is written under the lock, and does not fit a copy.
+
+    A local directory needs no `origin`, because its clients reach their node through the same kernel.
+    """
+    stat = os.fstat(fd)
+    return b"%s %d %d\n" % (origin, stat.st_dev, stat.st_ino) if origin else b"%d\n" % stat.st_ino
+
+
+def create_local_file(folder: Path, attachment: Attachment) -> "SessionFile":
+    return SessionFile(_to_path(folder, attachment), 0o644)  # the node may be another user; the folder keeps others out
 
 
 class SessionFile:
     """A client's locked file."""
 
-    def __init__(self, folder: Path, attachment: Attachment) -> None:
+    def __init__(self, path: Path, mode: int, origin: bytes = b"", secret: bytes = b"") -> None:
         """Create and lock the file, or raise OSError."""
-        self._path = _to_path(folder, attachment)
-        self._fd = fd = native.open_fd(self._path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | O_BINARY, 0o644)
+        self._path = path
+        self._fd = fd = native.open_fd(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | O_BINARY, mode)
         self._stat = os.fstat(fd)
         _open_files.add(self)
         try:
             if sys.platform != "win32":
-                os.fchmod(fd, 0o644)  # the node may run as another user; the folder keeps strangers out
+                os.fchmod(fd, mode)
                 os.set_inheritable(fd, True)  # an exec is not a death
             if try_lock(fd):
-                native.write(fd, _seal(fd))
+                native.write(fd, _seal(fd, origin) + secret)
         except OSError:
             self.remove()
             raise
@@ -61,7 +69,7 @@ class SessionFile:
             self._path.unlink()
 
     def close(self) -> None:
-        """Give up this process's share of the lock. Once no process has one, the node ends the session."""
+        """Give up this process's share of the lock. Once no process has one, the client counts as dead."""
         is_open = self._is_open()
         _open_files.discard(self)
         if is_open:
@@ -105,20 +113,26 @@ def _scan(folder: Path) -> Iterator[tuple[Attachment, bool]]:
     except OSError:
         return
     for name in names:
-        if (match := _NAME.fullmatch(name)) and (is_sealed := _probe(os.path.join(folder, name))) is not None:  # noqa: PTH118
-            yield (int(match[1]), int(match[2]), int(match[3])), is_sealed
+        if (match := _NAME.fullmatch(name)) and (file := read_unlocked(os.path.join(folder, name))) is not None:  # noqa: PTH118
+            yield (int(match[1]), int(match[2]), int(match[3])), file.is_sealed and not file.secret
 
 
-def _probe(path: str) -> bool | None:
+class UnlockedFile(NamedTuple):
+    is_sealed: bool
+    secret: bytes = b""  # what follows the seal
+
+
+def read_unlocked(path: str, origin: bytes = b"") -> UnlockedFile | None:
+    """Read a file that is empty or unlocked. Return None if it is locked or unreadable."""
     with suppress(OSError):
-        fd = os.open(path, os.O_RDONLY | O_BINARY | O_NOFOLLOW | O_NONBLOCK)
+        fd = native.open_fd(path, os.O_RDONLY | O_BINARY | O_NOFOLLOW | O_NONBLOCK)
         try:
             if not os.fstat(fd).st_size:  # its client may be about to lock it, which a probe would prevent
-                return False
+                return UnlockedFile(False)
             if try_lock(fd, shared=True):
-                is_sealed = os.read(fd, 64) == _seal(fd)
+                content, seal = native.read(fd, 256), _seal(fd, origin)
                 unlock(fd)
-                return is_sealed
+                return UnlockedFile(True, content[len(seal) :]) if content.startswith(seal) else UnlockedFile(False)
         finally:
-            os.close(fd)
+            native.close(fd)
     return None
