@@ -50,6 +50,8 @@ What is built on that
   `shared/generators.py` wraps generators, and `shared/unused_marks.py` undoes a call that ends before its work begins.
 - `aio/recipes/` has elections, semaphores, singleton jobs and more. `aio/client.py` has a factory method for each, and
   `aio/default_client.py` has the calls that use the default client.
+- `shared/presence.py` keeps a file locked, so that this process's death frees its locks. In a session directory,
+  `shared/death_scanner.py` finds the files of dead clients, and `sansio/deaths.py` reports them.
 - `aio/watch.py` streams events. `aio/admin.py` and `aio/inspector.py` have the calls that keep no local state.
 
 The supporting modules

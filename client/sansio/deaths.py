@@ -11,11 +11,14 @@ from ...core.wire import versions
 from ...core.wire.commands import BindSession, ReportDeaths
 from ...core.wire.results import DeathsReported, Done
 from ...core.wire.verifiers import derive_verifier
-from .calls import ResultOrError
+from .calls import ResultOrError, ignore_result
 from .protocol import Protocol
 
-FIRST_SCAN_MS_MAX: Final = 2_000
-"""How long the first claim waits for the first scan and its report. A hung file system must not stop all locks."""
+FIRST_SCAN_MS_MAX: Final = 700
+"""How long the first claim waits for the first scan. On a hung file system, even the shortest timeout must work."""
+
+FIRST_REPORT_MS_MAX: Final = 2_000
+"""How long it then waits for the report, which takes many requests if the dead held thousands of leases."""
 
 BIND_RETRY_MS: Final = 1_000
 
@@ -28,7 +31,10 @@ class DeathReporter:
         self._protocol = protocol
         self._verifier = 0
         self._started_for = self._ready_for = 0  # clusters
+        self._scan_due_ms = 0
+        self._has_retried_open = False
         protocol.on_session_opened = self._on_session_opened
+        protocol.should_retry_open = self._should_retry_open
 
     @property
     def cluster(self) -> int:
@@ -36,19 +42,31 @@ class DeathReporter:
         protocol = self._protocol
         return protocol.history.cluster if protocol.state_version >= versions.DEATH_REPORTS else 0
 
+    @property
+    def is_scan_overdue(self) -> bool:
+        return 0 < self._scan_due_ms <= self._protocol.now_ms
+
     def start(self, secret: bytes | None, dead: Sequence[bytes], *, on_done: OnReported) -> None:
         """Use the secret of this client's locked file, if it has one. New claims proceed once `dead` are reported."""
 
         def done(reported: list[bytes]) -> None:
             if cluster == self.cluster:
-                self._ready_for = cluster
+                self._ready_for, self._scan_due_ms = cluster, 0
                 self._protocol.hold_new_work(0)
             on_done(reported)
 
         self._started_for = cluster = self.cluster
         self._verifier = 0 if secret is None else derive_verifier(secret)
         self._bind()
+        self._protocol.hold_new_work(self._protocol.now_ms + FIRST_REPORT_MS_MAX)
         self.report(dead, on_done=done)
+
+    def unbind(self) -> bool:
+        """Void the verifier, so that not even a copy of the file can end the session. Return whether there was one."""
+        verifier, self._verifier = self._verifier, 0
+        if verifier and self._protocol.session:
+            self._protocol.call(BindSession(0), on_done=ignore_result)
+        return verifier > 0
 
     def report(self, dead: Sequence[bytes], *, on_done: OnReported) -> None:
         """Report the secrets of unlocked files. This outlasts an outage."""
@@ -70,9 +88,20 @@ class DeathReporter:
             on_done(reported)
 
     def _on_session_opened(self) -> None:
-        if self.cluster not in (0, self._ready_for):
-            self._protocol.hold_new_work(self._protocol.now_ms + FIRST_SCAN_MS_MAX)
+        if self.cluster not in (0, self._started_for):
+            self._protocol.hold_new_work(self._await_scan())
         self._bind()
+
+    def _should_retry_open(self) -> bool:
+        """A dead predecessor's session may be what fills the quota, so try until once after the first report."""
+        if not self.cluster or self._has_retried_open:
+            return False
+        self._has_retried_open = self._ready_for == self.cluster or self._await_scan() <= self._protocol.now_ms
+        return True
+
+    def _await_scan(self) -> int:
+        self._scan_due_ms = self._scan_due_ms or self._protocol.now_ms + FIRST_SCAN_MS_MAX
+        return self._scan_due_ms
 
     def _bind(self) -> None:
         protocol = self._protocol

@@ -92,6 +92,7 @@ class SessionManager:
         ticket: SessionTicket | None,
         generate_key: Callable[[], bytes],
         on_opened: Callable[[], None],
+        should_retry_open: Callable[[], bool],
         on_attached: Callable[[list[LeaseRecord]], None],
     ) -> None:
         self.current: Session | None = None
@@ -105,6 +106,7 @@ class SessionManager:
         self._ticket = ticket
         self._generate_key = generate_key
         self._on_opened = on_opened
+        self._should_retry_open = should_retry_open
         self._on_attached = on_attached
         self.withdrawals = Withdrawals(requests)
         self._blocked: dict[Call, None] = {}
@@ -302,6 +304,9 @@ class SessionManager:
 
     def _finish_open(self, result: ResultOrError, key: bytes) -> None:
         self._open_call = None
+        if isinstance(result, ServiceBusy) and not self.closed and self._ticket is None and self._should_retry_open():
+            self._open(later=True)
+            return
         blocked, self._blocked = self._blocked, {}
         if not isinstance(result, SessionOpened):
             for call in blocked:

@@ -77,7 +77,7 @@ class DeathScanner:
         self._report(directory.find_dead())  # even on a full disk, a predecessor's file proves its death
         upkeep_at_ms = 0
         while not (self._is_stopped or self.problem):
-            has_turn, now_ms = directory.take_turn(), clock.now_ms()
+            has_turn, now_ms = directory.has_turn(), clock.now_ms()
             if now_ms >= upkeep_at_ms:
                 directory.touch_file()
                 if has_turn or not upkeep_at_ms:
@@ -85,6 +85,7 @@ class DeathScanner:
                 upkeep_at_ms = now_ms + 1000 * UPKEEP_S
             if has_turn:
                 self._scan(now_ms)
+                directory.keep_turn()
             self._signal.acquire(timeout=SCAN_S if has_turn else STANDBY_S)
         self._remove_unused_file()
 
@@ -95,7 +96,7 @@ class DeathScanner:
             self._report(dead)
 
     def _report(self, dead: dict[bytes, str]) -> None:
-        """Wait for the engine's answer. If it takes long, another client takes over, and reports the same deaths."""
+        """Wait for the engine's answer. If it takes long, the other clients find and report the same deaths."""
         self.found.append(list(dead))
         self._wake_engine()
         while not (self._reported or self._is_stopped):

@@ -11,6 +11,7 @@ from ...transport.local.session_directory import SessionDirectory
 from ...transport.local.session_files import FOLDER, SessionFile, close_inherited_files, create_local_file
 from ..runtime.engine_log import log_from_engine
 from ..runtime.process import register_fork_hook
+from ..sansio.calls import ignore_result
 from ..sansio.deaths import DeathReporter
 from ..sansio.protocol import Protocol
 from ..sansio.session import Session
@@ -83,18 +84,21 @@ class SharedPresence(Presence):
         self._wake = wake
         self._reporter = DeathReporter(protocol)
         self._scanner: DeathScanner | None = None
-        self._cluster = 0
+        self._cluster = self._replacements = 0
         self._has_started = False
 
     def update(self) -> None:
         protocol, cluster = self._protocol, self._reporter.cluster
-        if not protocol.ends_with_process:
-            self._remove()
+        if self._file is not None and not protocol.ends_with_process and self._reporter.unbind():
+            self._file.withdraw()
         if protocol.closed:
             return
         if not cluster:
             if protocol.session is not None:
                 self._warn("not every node is newer than 0.9.0; see `lessor status`")
+            elif self._replacements < protocol.history.replacements:  # an idle client would never learn the version
+                self._replacements = protocol.history.replacements
+                protocol.ping(on_done=ignore_result)
             return
         if self._scanner is None or cluster != self._cluster:
             self.close()  # the leases of a replaced cluster are lost, but work may still be running under them
@@ -103,6 +107,8 @@ class SharedPresence(Presence):
             self._cluster, self._has_started = cluster, False
         if self._scanner.found:
             self._report(self._scanner, self._scanner.found.pop())
+        elif not self._has_started and self._reporter.is_scan_overdue:
+            self._warn("it has not responded yet")
 
     def close(self) -> None:
         if self._scanner is not None:

@@ -123,7 +123,7 @@ def check_operation(operation: Operation) -> None:
         case EndSession(session):
             _check_number("session", session)
         case BindSession(verifier):
-            _check_range("a verifier", verifier, 1, INT_MAX)
+            _check_range("a verifier", verifier, 0, INT_MAX)
         case ReportDeaths(secrets):
             _check_range("the number of deaths", len(secrets), 1, limits.DEATHS_PER_REPORT_MAX)
             if not all(type(secret) is bytes and len(secret) == limits.SESSION_KEY_BYTES for secret in secrets):

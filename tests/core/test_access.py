@@ -64,7 +64,7 @@ from ..support.tiers import mostly_slow
 from .support.access import KEY, OTHER_KEY, Service, claim, is_refused, make_gateway
 from .support.gateways import OWN_BALLOT, request
 
-OWN_SESSION = {"Withdraw", "CloseSession", "Ping", "Cancel", "KeepAlive", "RenewMany"}
+OWN_SESSION = {"Withdraw", "CloseSession", "Ping", "Cancel", "KeepAlive", "RenewMany", "BindSession", "ReportDeaths"}
 LOOKUPS = {"Validate", "ListBlockers"}
 
 

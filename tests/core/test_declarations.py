@@ -29,6 +29,8 @@ OPERATIONS: list[tuple[Any, Right | None]] = [
     *((item, None) for item in (c.ListRecords("pins", "", 0, 9), c.ReadEvents("", (), True, 0, 9))),
     *((item, None) for item in (c.ReadRegisters("", (), True, 0), c.ListTombstones("", (), 0))),
     (c.Withdraw((1,)), None),  # reaches only the client's own requests
+    (c.BindSession(7), HOLD),
+    (c.ReportDeaths((bytes(16),)), None),  # skips what belongs to other keys; see test_deaths.py
     (c.RenewMany((1,), 30_000, 2, 0), None),  # skips what the key may not hold; see test_renew_many.py
     *((item, None) for item in (Search("claims", "name"), ListBlockers(1))),
     *((kind(Scope(*AT, 9), 5), SEE) for kind in (ReadTimeline, ReadActivity)),

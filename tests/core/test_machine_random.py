@@ -18,7 +18,7 @@ from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, ListKeys, Revoke
-from lessor.core.wire.commands import ClaimAny, Operation
+from lessor.core.wire.commands import BindSession, ClaimAny, Operation, ReportDeaths
 from lessor.core.wire.events import KINDS
 from lessor.core.wire.results import FAILURE_MESSAGES, NOT_ALLOWED
 
@@ -126,8 +126,8 @@ def test_restored_nodes_agree_on_postponed_work(
 
 
 def check_coverage(counts: Counter[str], version: int) -> None:
-    # the model covers no access control, membership or pools: see test_access.py, test_members.py and mark_rules.py
-    uncovered = Allow, Revoke, ListKeys, ClaimAny
+    # the model covers no access control, membership, pools or deaths, which have tests and rules of their own
+    uncovered = Allow, Revoke, ListKeys, ClaimAny, BindSession, ReportDeaths
     operations = [f"requested {cls.__name__}" for cls in typing.get_args(Operation) if cls not in uncovered]
     responses = (
         "Denied",

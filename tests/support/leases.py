@@ -323,6 +323,15 @@ def check_consistent(state: StateMachine) -> None:
     assert state.namespaces.claim_counts == restored.namespaces.claim_counts
     assert state.open_sessions.count_by_namespace == restored.open_sessions.count_by_namespace
     for part, other_part in ((state.claims, restored.claims), (state.open_sessions, restored.open_sessions)):
+        indexed = [
+            (verifier, owner, number)
+            for verifier, by_owner in part.by_verifier._numbers.items()
+            for owner, numbers in by_owner.items()
+            for number in numbers
+        ]
+        assert sorted(indexed) == sorted(
+            (r.verifier, r.owner, getattr(r, "claim", r.session)) for r in part.records() if r.verifier
+        )
         assert (
             part.count_by_owner
             == other_part.count_by_owner

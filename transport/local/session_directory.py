@@ -8,7 +8,8 @@ import hashlib
 import os
 import re
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -56,20 +57,26 @@ class SessionDirectory:
             raise
         return file
 
-    def take_turn(self) -> bool:
+    def has_turn(self) -> bool:
         """Return whether this client should scan, which it does if no other has since its previous call."""
-        with suppress(OSError):
-            fd = native.open_fd(self._stamp_path, os.O_RDWR | os.O_CREAT | O_NOFOLLOW | O_NONBLOCK, 0o600)
-            try:
-                previous, self._stamp = self._stamp, native.read(fd, 8)
-                if previous == self._stamp:
-                    os.lseek(fd, 0, os.SEEK_SET)
-                    native.write(fd, stamp := os.urandom(8))
-                    self._stamp = stamp
-                    return True
-            finally:
-                native.close(fd)
+        with suppress(OSError), self._open_stamp() as fd:
+            previous, self._stamp = self._stamp, native.read(fd, 8)
+            return previous == self._stamp
         return False
+
+    def keep_turn(self) -> None:
+        """Tell the others that a scan has left nothing to report."""
+        with suppress(OSError), self._open_stamp() as fd:
+            native.write(fd, stamp := os.urandom(8))
+            self._stamp = stamp
+
+    @contextmanager
+    def _open_stamp(self) -> Iterator[int]:
+        fd = native.open_fd(self._stamp_path, os.O_RDWR | os.O_CREAT | O_NOFOLLOW | O_NONBLOCK, 0o600)
+        try:
+            yield fd
+        finally:
+            native.close(fd)
 
     def find_dead(self) -> dict[bytes, str]:
         """Return the secrets of this cluster's clients whose processes have certainly ended, with their files."""

@@ -68,6 +68,13 @@ class SessionFile:
             self.close()
             self._path.unlink()
 
+    def withdraw(self) -> None:
+        """Like `remove`, but keep the inode until `close`. A restored copy could otherwise get it, and fit the seal."""
+        with suppress(OSError):
+            if self._is_open():
+                os.ftruncate(self._fd, 0)
+            self._path.unlink()
+
     def close(self) -> None:
         """Give up this process's share of the lock. Once no process has one, the client counts as dead."""
         is_open = self._is_open()

@@ -10,7 +10,7 @@ FIELDS: Final = {
     145: 2, 146: 3, 147: 1, 148: 3, 151: 5,
     # responses to requests that only newer clients send
     178: 3, 190: 3, 191: 3, 195: 3, 196: 2, 197: 3, 201: 2, 205: 1, 206: 3, 216: 2, 223: 4, 226: 2, 227: 7, 228: 5,
-    229: 2, 230: 3, 236: 4, 237: 13, 238: 5, 239: 2, 240: 5, 241: 4, 242: 6, 243: 2, 244: 6, 245: 10, 246: 3,
+    229: 2, 230: 3, 236: 4, 237: 13, 238: 5, 239: 2, 240: 5, 241: 4, 242: 6, 243: 2, 244: 6, 245: 10, 246: 3, 250: 2,
 }  # fmt: skip
 """The number of fields in the first release, by code, for everything inside a response, notice or event."""
 

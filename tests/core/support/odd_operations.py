@@ -36,6 +36,7 @@ from lessor.core.wire.inspection import CLAIM_STATES, SORT_ORDERS, Search
 from lessor.core.wire.resources import ALL_FREE, MARKER_DATA_PREFIX, MARKER_SUFFIX, Mode, Resource, covers
 from lessor.core.wire.results import RECORD_KINDS
 from lessor.core.wire.validation import check_operation
+from lessor.core.wire.verifiers import derive_verifier
 
 from ...support.wire_values import Shape, shape, shapes
 
@@ -54,11 +55,15 @@ RESOURCE_KINDS = (
 POOLS = tuple(tuple(map(Resource, sorted(paths))) for paths in (PATHS[:2], PATHS[1:4], PATHS[2:7], CLAIMED_PATHS))
 UNITS_OF_A_SEMAPHORE = tuple((Mode.COUNT, count, 0) for count in (1, 1, 2, ALL_FREE))
 
+SECRETS = (b"1" * 16, b"2" * 16)
+
 PLAUSIBLE: dict[Any, tuple[Any, ...]] = {
     "namespace": ("default", "default", "default", "n"),
     "name": ("default", "n", "n", "m"),
     "path": PATHS,
     "exclude": PATHS,
+    "secrets": SECRETS,
+    "verifier": tuple(map(derive_verifier, SECRETS)),
     "holder": ("h1", "h2"),
     "entity": ("e1", "e2"),
     "description": ("", "pid 7 on host-1", "worker"),
@@ -190,6 +195,7 @@ class OddOperations:
         rng, state = self._rng, self._state
         subject = {field.name: getattr(record, field.name) for field in fields(record)}
         subject.pop("data", None)
+        subject.pop("verifier", None)
         if resources := subject.pop("resources", ()):
             subject["path"] = rng.choice(resources).path
         location = subject.get("namespace"), subject.get("path")
