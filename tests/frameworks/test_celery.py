@@ -8,7 +8,7 @@ import pytest
 
 from ..docs.manual import example
 from ..support.waiting import until
-from .recipe import Recipe, speed_up
+from .recipe import SOON_S, Recipe, speed_up
 
 pytestmark = pytest.mark.deep
 
@@ -25,9 +25,22 @@ broker_transport_options = {"data_folder_in": folder, "data_folder_out": folder,
 worker_concurrency = worker_prefetch_multiplier = 1
 """
 
+FLAKY_EXPORT = """
+from pathlib import Path
+from .orders import import_orders
+
+def export_orders(store):
+    if not Path("failed").exists():
+        Path("failed").touch()
+        raise ConnectionError
+    import_orders(store)
+"""
+REQUEST = """python -c 'import tasks, exports; print(exports.request_export("north"))'"""
+
 
 def test_a_task_sent_twice_runs_once_although_workers_stop_or_are_killed(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("tasks.py")
+    site.write("tasks.py", example("# tasks.py\n").text.replace("keep=", "ttl=5, keep="))  # it has to expire
     site.write("celeryconfig.py", SETTINGS)
     (site.folder / "broker").mkdir()
     site.start(CALL)
@@ -76,6 +89,31 @@ def test_a_task_that_is_redelivered_while_its_dead_worker_has_the_lock_runs(reci
     site.start(site.commands[-1])
     os.kill(site.wait_for_start(1).pid, signal.SIGKILL)
     site.wait_for_start(2)
+
+
+def test_a_unique_job_stays_unique_in_a_retry_but_ends_with_its_worker(recipe: Callable[[str], Recipe]) -> None:
+    def is_accepted() -> bool:
+        sender = site.start(REQUEST)
+        assert sender.wait(SOON_S) == 0, site.read_output(sender)
+        return site.read_output(sender).endswith("True\n")
+
+    site = recipe("tasks.py")
+    text = example("# exports.py\n").text.replace("bind=True", "bind=True, default_retry_delay=2")
+    site.write("exports.py", text.replace('("exporting", store))', '("exporting", store), ttl=5)'))
+    site.write("shop/__init__.py", FLAKY_EXPORT)
+    site.write("celeryconfig.py", SETTINGS + 'imports = ["exports"]\n')
+    (site.folder / "broker").mkdir()
+    site.commands.append(REQUEST)
+    assert is_accepted()
+    assert not is_accepted(), "it is queued"
+    worker = site.start(WORKER)
+    until(lambda: "Retry in" in site.read_output(worker), "the first attempt fails")
+    assert not is_accepted(), "it waits for its retry"
+    site.wait_for_start(1)
+    assert not is_accepted(), "it is running"
+    os.killpg(worker.pid, signal.SIGKILL)
+    until(lambda: not site.client.leases(), "the dead worker's lock expires")
+    assert is_accepted()
 
 
 def test_one_of_several_schedulers_runs_at_a_time(recipe: Callable[[str], Recipe]) -> None:
