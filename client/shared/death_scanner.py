@@ -31,6 +31,7 @@ class DeathScanner:
         self.secret = os.urandom(limits.SESSION_KEY_BYTES)
         self.found: deque[list[bytes]] = deque()
         self.problem = ""  # why this client has no file; set before the first list is found
+        self.is_file_gone = False
         self._directory = directory
         self._wake_engine = wake_engine
         self._files: deque[SessionFile] = deque()  # whichever thread pops the file owns it
@@ -83,6 +84,9 @@ class DeathScanner:
                 if has_turn or not upkeep_at_ms:
                     directory.remove_leftovers()
                 upkeep_at_ms = now_ms + 1000 * UPKEEP_S
+            if not (self.is_file_gone or directory.has_file()):
+                self.is_file_gone = True
+                self._wake_engine()
             if has_turn:
                 self._scan(now_ms)
                 directory.keep_turn()

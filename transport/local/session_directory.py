@@ -88,6 +88,9 @@ class SessionDirectory:
         with suppress(OSError):
             (self._path / name).unlink()
 
+    def has_file(self) -> bool:
+        return os.access(f"{self._path}/{self._own}", os.F_OK)
+
     def touch_file(self) -> None:
         with suppress(OSError):
             os.utime(self._path / self._own)

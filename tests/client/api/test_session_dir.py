@@ -11,11 +11,13 @@ import lessor
 from lessor.client.sansio import deaths
 from lessor.core import limits
 from lessor.core.wire.commands import ReportDeaths
+from lessor.testing import Cluster
 from lessor.transport.local.session_directory import SessionDirectory
 
 from ...support.holders import kill, spawning
 from ...support.nodes import running_node
 from ...support.platforms import needs_linux
+from ...support.upgrades import wait_for_upgrade
 from ...support.waiting import until
 
 pytestmark = needs_linux("the boot ID")
@@ -175,3 +177,24 @@ def test_a_session_ticket_voids_the_secret_in_the_file(namespace_url, remote, fo
         assert not list(folder.glob("*.session"))
         remote._execute(ReportDeaths((secret,)))
         lease.renew()
+
+
+@pytest.mark.slow
+def test_a_deleted_file_frees_nothing_and_gives_a_warning(namespace_url, is_free, folder, caplog):
+    with lessor.connect(namespace_url) as client, client.lock("job", ttl=3600):
+        next(folder.glob("*.session")).unlink()
+        until(lambda: "has been deleted" in caplog.text, "the warning")
+        assert not is_free()
+
+
+@pytest.mark.slow
+def test_a_client_whose_only_request_met_an_outage_reports_afterwards():
+    with Cluster(1) as cluster, spawning(cluster.endpoints) as spawn:
+        wait_for_upgrade([cluster.endpoints])
+        kill(spawn())
+        cluster.kill(1)
+        successor = cluster.client(request_timeout=0.1)
+        with pytest.raises(lessor.Unavailable):
+            successor.describe("job")
+        cluster.restart(1)
+        assert cluster.client(session_dir="").acquire("job", timeout=60)
