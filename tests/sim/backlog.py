@@ -48,6 +48,8 @@ def _survives(state: StateMachine, sweep: Sweep, claim: ClaimRecord) -> bool:
         return False
     if sweep.cause == causes.SESSION_EXPIRED:
         return is_pinned(state, claim) or (not claim.unconfirmed and bool(claim.detached or claim.ttl_ms))
+    if sweep.cause == causes.HOLDER_DIED and is_pinned(state, claim):
+        return True
     return claim.detached and not claim.unconfirmed
 
 

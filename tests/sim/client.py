@@ -10,6 +10,7 @@ from lessor.client.shared.sockets import SUSPEND_MS
 from lessor.core.effects import ClientConnection
 
 from .clock import MS, Clock
+from .deaths.directory import Presence
 from .slewing import SLEW_PPM
 
 if TYPE_CHECKING:
@@ -52,6 +53,7 @@ class SimClient:
         self.scheduled_us: int | None = None
         self.alarm_us: int | None = None  # when the next wake-up event fires
         self.on_frame: Callable[[bytes], None] | None = None  # sees each packet that arrives
+        self.presence: Presence | None = None  # if it has a session directory
         self._turns = (0, 0)
         self.protocol = self._new_protocol()
         self.app = world.program(self)
@@ -63,7 +65,7 @@ class SimClient:
             [world.nodes[node].endpoint for node in self._known_nodes()],
             generate_key=self._generate_key,
             session_timeout_ms=world.options.session_timeout_ms,
-            description=f"c{self.number}",
+            description=self.process if world.options.session_dir else f"c{self.number}",
             random=world.random,
         )
         protocol.now_ms = self.now_ms
@@ -79,6 +81,11 @@ class SimClient:
         nodes = list(self.world.members)
         self.world.rng.shuffle(nodes)
         return nodes[: self.world.rng.randint(1, len(nodes))]
+
+    @property
+    def process(self) -> str:
+        """A name that changes with each restart."""
+        return f"c{self.number}.{self.generation}"
 
     @property
     def now_ms(self) -> int:
@@ -104,6 +111,7 @@ class SimClient:
 
     def die(self, *, silently: bool = False) -> None:
         """Crash, and forget everything except the tokens. The kernel closes the connections, unless it has died too."""
+        self.world.died_us[self.process] = self.world.now_us
         self.alive = False
         self.generation += 1
         for link in self.links.values():
@@ -120,6 +128,8 @@ class SimClient:
         self.generation += 1
         self.links, self.frames, self.changes = {}, [], []
         self.protocol = self._new_protocol()
+        if self.presence is not None:
+            self.presence = Presence(self)
         self.app.restart()
 
     # --- the engine --------------------------------------------------------------------------------------------------
@@ -180,6 +190,8 @@ class SimClient:
         wake_at = protocol.wake_at_ms()
         if wake_at is not None and now >= wake_at:
             protocol.tick(now)
+        if self.presence is not None:
+            self.presence.update()
         for packet in protocol.take_output():
             if not self._send(packet):
                 protocol.handle_send_failure(packet)

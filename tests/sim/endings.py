@@ -112,6 +112,10 @@ RESTLESS_SHARE: Final = 0.12
 RESTLESS: Final = {"disconnect_client": 40, "fault_every_ms": 250, "clients": 3, "session_timeout_ms": 6000}
 """In these worlds, waiters leave and return. Most others are too short for that, or their sessions expire first."""
 
+SESSION_DIR_SHARE: Final = 0.2
+OUTLIVING: Final = {"session_timeout_ms": 500, "ttls_ms": (2500, 4000), "hold_ms": 3000, "renew_share": 0.9}
+"""For half of the worlds with a session directory. In most others, few leases outlive their sessions for long."""
+
 INCOMPATIBLE: Final = (("damage", "members"), ("cached", "wide"), ("marks", "wide"), ("marks", "cached"))
 """Other options that exclude each other. If both are drawn, the first gives way."""
 
@@ -123,6 +127,13 @@ class OptionConflict(ValueError):
 def find_ending(options: Options) -> tuple[Ending | None, int]:
     """Return a world's ending and its kind."""
     return next(((ending, kind) for name, ending in ENDINGS.items() if (kind := getattr(options, name))), (None, 0))
+
+
+def _draw_session_dir(rng: random.Random, options: Options, changes: dict[str, Any]) -> Options:
+    if not changes.get("session_dir", rng.random() < SESSION_DIR_SHARE):
+        return options
+    options = options.replace(duration_ms=max(options.duration_ms, 3500))  # time to upgrade, bind, die and report
+    return options.replace(session_dir=rng.choice((1, 2, 4)), **rng.choice(({}, OUTLIVING)))
 
 
 def draw_options(seed: int, changes: dict[str, Any] | None = None) -> Options:
@@ -142,6 +153,7 @@ def draw_options(seed: int, changes: dict[str, Any] | None = None) -> Options:
     options = options.replace(permits=random.Random(f"permits {seed}").randrange(2))
     if "disconnect_client" not in changes and random.Random(f"waiters {seed}").random() < RESTLESS_SHARE:
         options = options.replace(**RESTLESS, duration_ms=max(options.duration_ms, 2500))
+    options = _draw_session_dir(random.Random(f"deaths {seed}"), options, changes)
     if name:
         options = ENDINGS[name].prepare(options).replace(**{name: rng.choice(ENDINGS[name].kinds)})
     if options.members or options.careless:

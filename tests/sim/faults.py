@@ -296,9 +296,9 @@ class Faults:
             silently = world.random() < 0.4
             world.count_fault("a client's host went silent" if silently else "a client died")
             client.die(silently=silently)
-            world.call_at(world.now_us + int(world.random() * 1000 * MS), self._revive, client.number)
+            world.call_at(world.now_us + int(world.random() * 1000 * MS), self.revive, client.number)
 
-    def _revive(self, number: int) -> None:
+    def revive(self, number: int) -> None:
         client = self.world.clients[number - self.world.clients[0].number]
         if not client.alive:
             client.restart()

@@ -92,6 +92,8 @@ class ClientIngress:
     _decode: Any = GatewayShell._decode
     _dispatch: Any = GatewayShell._dispatch
     _respond: Any = GatewayShell._respond
+    # A flipped bit can turn a request into an operator's. Like the request, its status update is never delivered.
+    _is_key_missing = _build_status_update = staticmethod(lambda _: None)
 
     def __init__(self, node: "Node", frame: bytes) -> None:
         self.links = node.ingress

@@ -11,6 +11,7 @@ from lessor.core.wire.results import HELD, Cancelled, Completed, Released
 
 from .backlog import ENDINGS, Backlog
 from .checkers.base import Checker
+from .deaths.owners import Owners
 from .decoding import decode_cached
 from .waiting.turns import Turns
 
@@ -30,6 +31,7 @@ class ClaimHistory:
     granted_us: int = 0
     ended_us: int | None = None
     ending: str = ""  # the kind of its last event, or "given up" if its client reported the loss
+    died_us: int | None = None  # when its holder really died, if a report of that has ended it
     taken_over: bool = False  # with its ticket, or with its session
 
 
@@ -46,6 +48,7 @@ class Ledger(Checker):
         self._reports: list[Release | Complete | Cancel] = []  # those of its commands that ended a lease as lost
         self.backlog = Backlog()
         self.turns = Turns()
+        self.owners = Owners(world)
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         state, events = self.world.referee.state, outcome.events
@@ -79,6 +82,8 @@ class Ledger(Checker):
         )
 
     def _record(self, event: Event) -> None:
+        if self.world.options.session_dir:
+            self.owners.follow(event)
         if event.kind == "session_attached":
             for other in self.claims.values():
                 other.taken_over |= other.session == event.session
@@ -98,5 +103,7 @@ class Ledger(Checker):
             claim.taken_over = True
         elif event.kind in ENDINGS:
             claim.ended_us, claim.ending = self.world.now_us, "given up" if self.is_report(event) else event.kind
+            if self.owners.may_end_early(event):
+                claim.died_us = self.world.died_us[self.owners.find_process(event)]
             if claim.token:
                 self.live[claim.name].pop(claim.token, None)

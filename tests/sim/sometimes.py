@@ -78,6 +78,12 @@ SOMETIMES: Final = (
     "a backlog across a change of members",
     "a backlog across a restart",
     "a backlog across a snapshot",
+    "a session directory",
+    "a death reported",
+    "a holder's death during an outage",
+    "a dead client's lease freed",
+    "a dead client's lease freed after its session",
+    "a live client's bound lease renewed after its session",
 )
 """A large swarm fails if it misses any of these."""
 

@@ -45,6 +45,8 @@ LIKELY_SEEDS = {
     "delay_ages_run": 6,
     "early_call_runs_at_once": 4,
     "early_mark_too_short": 20,
+    "attach_keeps_verifier": 4,
+    "adopt_keeps_verifier": 18,
 }
 
 EVERY = int(os.environ.get("LESSOR_MUTANTS_EVERY", "1"))

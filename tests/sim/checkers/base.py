@@ -136,6 +136,9 @@ class Checker:
     def live_waiters_served(self, first: "Op", second: "Op") -> None:
         """One of two calls for a lock has ended, after a disturbance that must not change their order."""
 
+    def death_reported(self, process: str) -> None:
+        """A client has completed its report of this process, and deleted the file."""
+
     def finished(self) -> None:
         """The world has converged, and every client has closed."""
 
@@ -177,6 +180,7 @@ class Hooks:
     idle_call_ended: list[Checker]
     behind_dead_waiter: list[Checker]
     live_waiters_served: list[Checker]
+    death_reported: list[Checker]
     finished: list[Checker]
 
     def __init__(self, checkers: Sequence[Checker]) -> None:

@@ -6,7 +6,7 @@ from lessor.core import limits
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.records import Sweep
 from lessor.core.wire import causes
-from lessor.core.wire.commands import CloseSession, DeleteSemaphore, DropNamespace, EndSession
+from lessor.core.wire.commands import CloseSession, DeleteSemaphore, DropNamespace, EndSession, ReportDeaths
 from lessor.core.wire.entries import Batch, Entry
 from lessor.core.wire.events import Event
 
@@ -77,6 +77,11 @@ class BoundedWork(Checker):
     def _has_cause(self, state: StateMachine, sweep: Sweep) -> bool:
         if sweep.cause == causes.SESSION_EXPIRED:
             return state.open_sessions[sweep.session].record.expires_at_ms <= state.clock_ms
+        if sweep.cause == causes.HOLDER_DIED:
+            ledger, process_of = self.world.ledger, self.world.directory.process_of
+            reports = [command.operation for command in ledger.commands if isinstance(command.operation, ReportDeaths)]
+            reported = [process_of[secret] for report in reports for secret in report.secrets]
+            return ledger.owners.process_of[sweep.session] in reported
         return any(_starts(command.operation, command.session, sweep) for command in self.world.ledger.commands)
 
     def _check_event(self, state: StateMachine, event: Event) -> None:

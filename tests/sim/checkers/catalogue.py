@@ -1,5 +1,6 @@
 """The list of checkers: at least one per guarantee, plus a few general ones."""
 
+from ..deaths.checkers import FreedLeases, TrueDeaths
 from ..full_model.checkers.p1_restore import RestoreEquivalence
 from ..full_model.checkers.p3_ended_sessions import EndedSessions
 from ..full_model.checkers.p3_exclusion import FullModelExclusion, LockDelay
@@ -101,6 +102,7 @@ ALL: tuple[type[Checker], ...] = (
     Exclusion,
     CachedBlocks,
     MinimumDuration,
+    TrueDeaths,
     MonotonicTokens,
     Fencing,
     ExactlyOnce,
@@ -115,6 +117,7 @@ ALL: tuple[type[Checker], ...] = (
     HostileInput,
     MajorityProgress,
     BoundedExpiry,
+    FreedLeases,
     BoundedWork,
     Linearizable,
     NoInternalErrors,

@@ -21,7 +21,7 @@ DRIFT = limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 
 
 class Linearizable(Checker):
-    """Checks the clients' requests and responses after the run, without access to the log."""
+    """Checks the clients' requests and responses after the run. The log says only which leases a death has ended."""
 
     guarantee = "linearizability"
     full_model = False
@@ -74,6 +74,8 @@ class _Lock:
             for op in world.history.ops
             if op.kind == "close" and op.client == grant.client and (op.end_us >= taken_us or _may_still_apply(op))
         ]
+        if (claim := world.ledger.grants.get(grant.token)) and claim.died_us:  # a dead client cannot record its end
+            release_times.append(claim.died_us)
         held_until_us = taken_us
         if grant.ttl_ms:
             held_until_us = grant.start_us + int(grant.ttl_ms * MS / (1 + DRIFT)) - slack_us

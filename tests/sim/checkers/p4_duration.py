@@ -59,7 +59,7 @@ class MinimumDuration(Checker):
                     )
                 self.ahead_ms = min(self.ahead_ms, ahead_ms)
         for event in outcome.events:
-            until_us = self.safe_until_us.get(event.token, 0)
+            until_us = 0 if world.ledger.owners.may_end_early(event) else self.safe_until_us.get(event.token, 0)
             if world.ledger.is_report(event):
                 op = self.grants.get((event.holder, event.token))
                 lease = op and op.result
@@ -82,6 +82,6 @@ class MinimumDuration(Checker):
         until_us = start_us + int(ttl_ms * MS / (1 + DRIFT))
         self.safe_until_us[token] = max(self.safe_until_us.get(token, 0), until_us)
         grant = self.world.ledger.grants.get(token)
-        ended_us = None if grant is None or grant.ending != "expired" else grant.ended_us
+        ended_us = None if grant is None or grant.ending != "expired" or grant.died_us else grant.ended_us
         if ended_us is not None and ended_us <= until_us - ROUNDING_MS * MS:
             raise self.fail(f"token {token} had expired {(until_us - ended_us) / MS:.3f} ms before its time")
