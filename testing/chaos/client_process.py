@@ -20,7 +20,7 @@ def main(arguments: list[str]) -> int:
     config = ProcessConfig(**json.loads(arguments[0]))
     exit_with_parent(config.parent_pid)
     recorder = Recorder(config.history_path)
-    with connect(config.endpoints, config.namespace, holder=config.name) as client:
+    with connect(config.endpoints, config.namespace, holder=config.name, session_dir=config.session_dir) as client:
         worker = Worker(config, client, recorder)
         failures: list[str] = []
         threads = [

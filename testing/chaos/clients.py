@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import subprocess
+import time
 from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -13,8 +14,20 @@ from typing import Final
 from ...client.runtime.interpreter import build_command
 from ..launcher import spawn
 from .client_process import DRAIN_TIMEOUT_S
-from .config import CLIENT_PREFIX, CRASH_WAITER, OBSERVER_PREFIX, PAUSE_CLIENT, TTL_S, WAITER_PREFIX, ProcessConfig
-from .history import UNKNOWN, Acquire, ClaimedResource, ProcessExit, Recorder, now
+from .config import (
+    CLIENT_PREFIX,
+    CRASH_HOLDER,
+    CRASH_WAITER,
+    HOLDER_PREFIX,
+    HOLDER_SESSION_S,
+    HOLDER_TTL_S,
+    OBSERVER_PREFIX,
+    PAUSE_CLIENT,
+    TTL_S,
+    WAITER_PREFIX,
+    ProcessConfig,
+)
+from .history import UNKNOWN, Acquire, ClaimedResource, ProcessExit, Recorder, Release, now, read_history, select
 from .nemesis import FaultType, Victim
 from .observer_process import CATCH_UP_TIMEOUT_S
 
@@ -35,10 +48,12 @@ class ClientProcesses:
         self._observers: Processes = {}
         self._waiters: Processes = {}
         self._waiter_started: dict[int, float] = {}
+        self._holders: Processes = {}
+        self._holder_started = 0.0
 
     def start(self, client_count: int) -> None:
         for number in range(1, client_count + 1):
-            self._spawn(self._clients, "client_process", f"{CLIENT_PREFIX}{number}")
+            self._spawn(self._clients, "client_process", f"{CLIENT_PREFIX}{number}", has_session_dir=number % 3 > 0)
         for number in range(1, OBSERVER_COUNT + 1):
             self._spawn(self._observers, "observer_process", f"{OBSERVER_PREFIX}{number}")
 
@@ -48,6 +63,15 @@ class ClientProcesses:
             FaultType(PAUSE_CLIENT, Victim.CLIENT, self._pause, self._resume, (TTL_S + 0.5, TTL_S + 2.0)),
             FaultType(
                 CRASH_WAITER, Victim.CLIENT, self._start_waiter, self._end_waiter, (TTL_S, TTL_S + 1.0), exclusive=True
+            ),
+            # About half of these pauses outlast the session, but none the lease.
+            FaultType(
+                CRASH_HOLDER,
+                Victim.CLIENT,
+                self._pause_holder,
+                self._kill_holder,
+                (0.5, 2 * HOLDER_SESSION_S),
+                exclusive=True,
             ),
         ]
 
@@ -61,14 +85,15 @@ class ClientProcesses:
 
     def kill(self) -> None:
         """Kill any processes that are still running."""
-        for process in (self._clients | self._observers | self._waiters).values():
+        for process in (self._clients | self._observers | self._waiters | self._holders).values():
             process.kill()
             process.wait()
             if process.stdin is not None:
                 process.stdin.close()
 
-    def _spawn(self, processes: Processes, module: str, name: str) -> None:
-        config = replace(self._config, name=name)
+    def _spawn(self, processes: Processes, module: str, name: str, *, has_session_dir: bool = False) -> None:
+        session_dir = str(Path(self._config.directory, "sessions").absolute()) if has_session_dir else ""
+        config = replace(self._config, name=name, session_dir=session_dir)
         command = build_command(f"lessor.testing.chaos.{module}", json.dumps(asdict(config)))
         processes[name] = spawn(command, Path(config.directory, f"{name}.log"))
 
@@ -105,6 +130,31 @@ class ClientProcesses:
             process.kill()
         for path in self._config.waiter_paths:
             self._recorder.add(Acquire(name, (ClaimedResource(path),), TTL_S, started, now(), UNKNOWN, error="killed"))
+
+    def _pause_holder(self, _number: int) -> None:
+        """Start a process, and pause it once it has its lock. The other clients must not take that for its death."""
+        name, self._holder_started = f"{HOLDER_PREFIX}{len(self._holders) + 1}", now()
+        self._spawn(self._holders, "holder_process", name, has_session_dir=True)
+        while not self._read_acquires(name) and now() < self._holder_started + GRACE_S:
+            time.sleep(0.02)
+        self._holders[name].send_signal(signal.SIGSTOP)
+
+    def _kill_holder(self, _number: int) -> None:
+        """Record the kill as a release, since the lease may end from then on, and no sooner."""
+        name, killed = next(reversed(self._holders)), now()
+        with self._holders[name] as process:
+            process.kill()
+        if not (acquires := self._read_acquires(name)):
+            wanted = (ClaimedResource(self._config.holder_path),)
+            self._recorder.add(
+                Acquire(name, wanted, HOLDER_TTL_S, self._holder_started, now(), UNKNOWN, error="killed")
+            )
+        elif token := acquires[0].token:
+            self._recorder.add(Release(name, token, killed, now(), UNKNOWN))
+
+    def _read_acquires(self, name: str) -> list[Acquire]:
+        path = replace(self._config, name=name).history_path
+        return select(read_history([path]), Acquire) if path.exists() else []
 
     def _pause(self, number: int) -> None:
         os.kill(self._clients[f"{CLIENT_PREFIX}{number}"].pid, signal.SIGSTOP)

@@ -12,10 +12,16 @@ PROBE_SUFFIX: Final = "-probe"
 CLIENT_PREFIX: Final = "client-"
 OBSERVER_PREFIX: Final = "observer-"
 WAITER_PREFIX: Final = "waiter-"
+HOLDER_PREFIX: Final = "holder-"
+KILLED_PREFIXES: Final = (WAITER_PREFIX, HOLDER_PREFIX)
+CRASH_HOLDER: Final = "crash a holder"
 CRASH_WAITER: Final = "crash a waiter"
 PAUSE_CLIENT: Final = "pause a client"
 TTL_S: Final = 3.0
 """Short enough for leases to expire while their holder is paused, but longer than a leader election."""
+HOLDER_SESSION_S: Final = 2.0
+HOLDER_TTL_S: Final = 2 * TTL_S
+"""Outlasts the pause before a holder is killed. Where nobody can report that, the clients can still outwait it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +36,7 @@ class ProcessConfig:
     directory: str
     parent_pid: int
     start_revision: int = 0
+    session_dir: str = ""
 
     @property
     def history_path(self) -> Path:
@@ -44,6 +51,11 @@ class ProcessConfig:
     def waiter_paths(self) -> list[tuple[str, ...]]:
         """What a waiter claims before it is killed. Each name is there twice, so at least one claim has to wait."""
         return [self.path("lock", "1"), self.path("leader"), self.device_paths[0]] * 2
+
+    @property
+    def holder_path(self) -> tuple[str, ...]:
+        """What a holder has locked when it is killed."""
+        return self.path("lock", "2")
 
     def path(self, *parts: str) -> tuple[str, ...]:
         """Return a lease path under the run's prefix."""

@@ -190,6 +190,14 @@ class FeedEvent:
 
 
 @dataclass(frozen=True, slots=True)
+class ReportedDeath:
+    """A lease that ended with the cause `holder_died`, according to an observer."""
+
+    holder: str
+    token: int
+
+
+@dataclass(frozen=True, slots=True)
 class FeedGap:
     """A range of revisions, from `first` to `last`, that an observer missed."""
 
@@ -251,6 +259,7 @@ Record = (
     | OnceCall
     | Permit
     | FeedEvent
+    | ReportedDeath
     | FeedGap
     | FeedEnd
     | Fault
@@ -271,6 +280,7 @@ RECORD_KINDS: Final[dict[type[Record], str]] = {
     OnceCall: "Once",
     Permit: "Permit",
     FeedEvent: "Told",
+    ReportedDeath: "Died",
     FeedGap: "Gap",
     FeedEnd: "FeedEnd",
     Fault: "Fault",

@@ -7,9 +7,10 @@ from typing import Final
 
 from ...client.sansio.watch import Missed
 from ...client.sync.client import connect
+from ...core.wire import causes
 from ...platforms.prctl import exit_with_parent
 from .config import ProcessConfig
-from .history import FeedEvent, FeedGap, ProcessExit, Recorder, now, run_main
+from .history import FeedEvent, FeedGap, ProcessExit, Recorder, ReportedDeath, now, run_main
 
 POLL_INTERVAL_S: Final = 0.5
 CATCH_UP_TIMEOUT_S: Final = 60.0
@@ -37,6 +38,8 @@ def main(arguments: list[str]) -> int:
                         config.name, event.revision, event.kind, event.path, event.token, event.claim, event.holder
                     )
                 )
+                if event.cause == causes.HOLDER_DIED:
+                    recorder.add(ReportedDeath(event.holder, event.token))
             if final_revision and not deadline:
                 deadline = now() + CATCH_UP_TIMEOUT_S
             if deadline and now() > deadline:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from .config import CLIENT_PREFIX, CRASH_WAITER, PAUSE_CLIENT, is_probe
+from .config import CLIENT_PREFIX, CRASH_HOLDER, CRASH_WAITER, PAUSE_CLIENT, is_probe
 from .history import Acquire, Fault, Record, Release, select
 from .runner import RunResult
 
@@ -48,7 +48,7 @@ def outages_by_fault(history: list[Record]) -> list[FaultOutages]:
     The list is empty if the run injected no node faults, because the cause of any outage is then unknown.
     """
     faults = sorted(select(history, Fault), key=lambda fault: fault.began)
-    if all(fault.what in (PAUSE_CLIENT, CRASH_WAITER) for fault in faults):
+    if all(fault.what in (PAUSE_CLIENT, CRASH_WAITER, CRASH_HOLDER) for fault in faults):
         return []
     grant_times, spans = _grant_times(history), _merge_overlapping(faults)
     durations: dict[str, list[float]] = defaultdict(list)

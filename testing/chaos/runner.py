@@ -18,7 +18,7 @@ from ...platforms.fd_limits import raise_fd_limit
 from .checkers.suite import check_history
 from .checkers.verdict import Verdict
 from .clients import ClientProcesses
-from .config import CLIENT_PREFIX, REGISTER_COUNT, TTL_S, WAITER_PREFIX, ProcessConfig
+from .config import CLIENT_PREFIX, KILLED_PREFIXES, REGISTER_COUNT, TTL_S, ProcessConfig
 from .history import Acquire, Fault, FaultsHealed, FeedEnd, ProcessExit, Record, Recorder, now, read_history
 from .nemesis import Nemesis, select_faults
 from .nodes import Nodes
@@ -130,7 +130,7 @@ def _run_workload(
             processes.stop_observers(final_revision)
         finally:
             processes.kill()
-            _outwait_dead_waiters(client, template)
+            _outwait_killed(client, template)
             _erase_registers(client, template)
             _clear_marks(client, template)
     return started_at, healed_at
@@ -162,12 +162,12 @@ def _wait_for_clients(config: RunConfig) -> None:
         time.sleep(0.05)
 
 
-def _outwait_dead_waiters(client: Client, config: ProcessConfig) -> None:
-    """Let the claims of the killed waiters expire, so that the run leaves nothing behind."""
+def _outwait_killed(client: Client, config: ProcessConfig) -> None:
+    """Let the claims of the killed processes expire, so that the run leaves nothing behind."""
     deadline = now() + READY_TIMEOUT_S
     with suppress(LessorError):
         while now() < deadline and any(
-            item.holder.startswith(WAITER_PREFIX) for item in client.describe(config.path())
+            item.holder.startswith(KILLED_PREFIXES) for item in client.describe(config.path())
         ):
             time.sleep(0.1)
 

@@ -32,6 +32,7 @@ from lessor.testing.chaos.history import (
     RegisterWrite,
     Release,
     Renew,
+    ReportedDeath,
     StoreRow,
     StoreWrite,
     read_history,
@@ -82,6 +83,7 @@ def permit(called: float, returned: float, outcome: str = OK) -> Permit:
 REPEATED = [feed_event(1, "granted", 1), ran("a", 0.0), ran("b", 5.0)]
 UNEVEN_FEEDS = [feed_event(1, "marked", 1), feed_event(2, "unmarked", 1), feed_event(1, "marked", 1, observer="o2")]
 HANDOVER = [got("a", 1, 0.0), Release("a", 1, 2.0, 2.1, OK), got("b", 2, 0.5), HeldInterval("a", 1, 0.1, 2.0)]
+KILLED = [got("holder-1", 1, 0.0), Release("holder-1", 1, 2.0, 2.0, UNKNOWN), ReportedDeath("holder-1", 1)]
 
 GOOD: dict[str, tuple[Checker, list[Record]]] = {
     "one after the other": (leases.check_mutual_exclusion, [*HANDOVER, HeldInterval("b", 2, 2.1, 3.0)]),
@@ -113,6 +115,7 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
         leases.check_lease_duration,
         [got("a", 1, 0.0), LeaseLoss("a", 1, "expired", 5.0), got("b", 2, 5.0)],
     ),
+    "freed after a kill": (leases.check_lease_duration, [*KILLED, got("b", 2, 2.0)]),
     "given back early": (
         leases.check_lease_duration,
         [got("a", 1, 0.0), Release("a", 1, 1.0, 1.1, OK), got("b", 2, 1.0)],
@@ -193,6 +196,8 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         [*HANDOVER, HeldInterval("b", 2, 1.9, 3.0)],
         "a (token 1) and b (token 2) both held door",
     ),
+    "freed in the pause before a kill": (leases.check_lease_duration, [*KILLED, got("b", 2, 1.0)], "held by holder-1"),
+    "a live client reported": (leases.check_lease_duration, [got("a", 1, 0.0), ReportedDeath("a", 1)], "never killed"),
     "a path and one below it": (
         leases.check_mutual_exclusion,
         [

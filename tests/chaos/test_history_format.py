@@ -28,6 +28,7 @@ from lessor.testing.chaos.history import (
     RegisterWrite,
     Release,
     Renew,
+    ReportedDeath,
     StoreRow,
     StoreWrite,
     read_history,
@@ -54,6 +55,7 @@ RELEASED_FORMAT = """\
 "ran_at":1.5,"succeeded":true}
 {"kind":"Permit","client":"a","path":["r"],"cost":1,"limit":6,"per":2.0,"called":1.0,"returned":2.0,"outcome":"ok"}
 {"kind":"FeedEnd","revision":4}
+{"kind":"Died","holder":"a","token":7}
 """
 RECORDS: list[Record] = [
     Acquire("a", (ClaimedResource(("p",), UNITS, 1, 3),), 3.0, 1.0, 2.0, OK, 7),
@@ -74,6 +76,7 @@ RECORDS: list[Record] = [
     OnceCall("a", ("e",), 3.0, 9.0, 1.0, 2.0, OK, 1.5, succeeded=True),
     Permit("a", ("r",), 1, 6, 2.0, 1.0, 2.0, OK),
     FeedEnd(4),
+    ReportedDeath("a", 7),
 ]
 
 

@@ -12,9 +12,10 @@ import pytest
 
 import lessor
 from lessor.client.runtime.interpreter import build_environment
-from lessor.testing.chaos.history import FeedEnd, RegisterWrite, read_history, select
+from lessor.testing.chaos.history import FeedEnd, RegisterWrite, ReportedDeath, read_history, select
 from lessor.testing.local_cluster import LocalCluster
 
+from ..support.platforms import needs_linux
 from ..support.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -47,6 +48,16 @@ def test_clients_find_no_violation_while_nodes_are_killed(tmp_path: Path) -> Non
     history = read_history(directory.glob("*.jsonl"))
     (end,) = select(history, FeedEnd)
     assert end.revision >= max(write.version for write in select(history, RegisterWrite)), "the whole feed is checked"
+
+
+@needs_linux("session directories")
+def test_the_clients_report_a_killed_holder(tmp_path: Path) -> None:
+    code, found = chaos(
+        "--seconds", "1", "--nodes", "1", "--clients", "2", "--faults", "holder", "--history", str(tmp_path)
+    )
+    assert (code, found["violations"]) == (0, []), found
+    deaths = select(read_history(tmp_path.glob("*.jsonl")), ReportedDeath)
+    assert {death.holder for death in deaths} == {"holder-1"}
 
 
 def test_a_run_on_a_given_cluster_leaves_nothing_behind() -> None:

@@ -7,7 +7,7 @@ from itertools import pairwise
 from typing import Final
 
 from ....core import limits
-from ..config import OBSERVER_PREFIX, WAITER_PREFIX, is_probe, to_pool
+from ..config import KILLED_PREFIXES, OBSERVER_PREFIX, is_probe, to_pool
 from ..history import (
     OK,
     READ,
@@ -72,7 +72,7 @@ class _Absences:
     def may_include(self, client: str, token: int) -> bool:
         """Return whether the client may have been absent when `token` was granted."""
         ranges = self._token_ranges.get(client, ())
-        return client.startswith(WAITER_PREFIX) or any(first < token < last for first, last in ranges)
+        return client.startswith(KILLED_PREFIXES) or any(first < token < last for first, last in ranges)
 
 
 def check_mutual_exclusion(history: list[Record]) -> Verdict:

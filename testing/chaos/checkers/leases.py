@@ -6,7 +6,20 @@ from itertools import pairwise
 from typing import Final
 
 from ....client.states import Loss
-from ..history import OK, UNITS, Acquire, FeedEvent, HeldInterval, LeaseLoss, Record, Release, Renew, select
+from ..config import KILLED_PREFIXES
+from ..history import (
+    OK,
+    UNITS,
+    Acquire,
+    FeedEvent,
+    HeldInterval,
+    LeaseLoss,
+    Record,
+    Release,
+    Renew,
+    ReportedDeath,
+    select,
+)
 from .verdict import Verdict, Violation, count_units, find_conflict, format_path, index_by_token
 
 DELIBERATE_LOSSES: Final = frozenset(loss.value for loss in (Loss.BROKEN, Loss.TAKEN_OVER, Loss.STOLEN, Loss.MAX_HOLD))
@@ -57,7 +70,15 @@ def check_lease_duration(history: list[Record]) -> Verdict:
     revoked_at = {lost.token: 0.0 for lost in select(history, LeaseLoss) if lost.loss in DELIBERATE_LOSSES}
     violations = list(_find_early_losses(_unexpected_losses(history, released_at), acquires, renewals))
     violations += _find_early_grants(acquires, deadlines, released_at | revoked_at)
+    violations += _find_false_deaths(history, acquires)
     return Verdict("a lease lasts as long as promised", len(acquires), tuple(violations))
+
+
+def _find_false_deaths(history: list[Record], acquires: dict[int, Acquire]) -> Iterator[Violation]:
+    for death in dict.fromkeys(select(history, ReportedDeath)):
+        if not death.holder.startswith(KILLED_PREFIXES):
+            at = acquires[death.token].returned if death.token in acquires else 0.0
+            yield Violation(at, f"{death.holder} was reported dead and lost token {death.token}, but was never killed")
 
 
 def _unexpected_losses(history: list[Record], released_at: dict[int, float]) -> Iterator[LeaseLoss]:

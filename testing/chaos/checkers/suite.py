@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from ..config import WAITER_PREFIX
+from ..config import KILLED_PREFIXES
 from ..history import Acquire, FaultsHealed, NodeState, ProcessExit, Record, select
 from . import feed, leases, marks, writes
 from .verdict import Checker, Verdict, Violation, format_path
@@ -13,7 +13,7 @@ def check_liveness(history: list[Record]) -> Verdict:
     exits = select(history, ProcessExit)
     violations = [Violation(0.0, f"{record.process}: {record.missing}") for record in exits if record.missing]
     acquires = select(history, Acquire)
-    clients = {acquire.client for acquire in acquires if not acquire.client.startswith(WAITER_PREFIX)}
+    clients = {acquire.client for acquire in acquires if not acquire.client.startswith(KILLED_PREFIXES)}
     for healed in select(history, FaultsHealed):
         after_healing = [acquire for acquire in acquires if acquire.called > healed.at]
         starved = sorted(clients - {acquire.client for acquire in after_healing if acquire.token})
