@@ -49,6 +49,7 @@ class AsyncConnection(BaseConnection):
         self._loop_end_hook: object = None
         self._undelivered: dict[object, Callable[[], None]] = {}  # how to abandon each pending `request_leases`
         self._steps: deque[Callable[[], object]] = deque()  # not left to the loop, which may be closed first
+        self._register()
 
     @property
     def _engine(self) -> LoopEngine | None:

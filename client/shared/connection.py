@@ -68,8 +68,10 @@ class BaseConnection:
         self._refusals: Refusals | None = None
         self._make_protocol = make_protocol
         self._closed = False
+
+    def _register(self) -> None:
+        """Call this at the end of the constructor. From then on, an exit or a fork in any thread uses this object."""
         shutdown_at_exit(self)
-        # register now: a fork can happen while another thread is creating the engine
         register_fork_reset(self, reset=lambda connection: connection.reset_after_fork())
 
     @property

@@ -103,6 +103,7 @@ class BlockingConnection(BaseConnection):
         self._exiting = False
         self._hub: object = None
         self._make_engine()
+        self._register()
 
     def request(self, start: Starter[R, object]) -> R:
         """Start a request in the engine thread, and return its result or raise its error."""

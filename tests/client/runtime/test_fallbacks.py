@@ -7,7 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 import lessor
-from lessor.client.runtime import green, keeper, local_node, process_exit, stopping
+from lessor.client.runtime import green, keeper, local_node, process, process_exit, stopping
+from lessor.client.sync.connection import BlockingConnection
 from lessor.transport.local.directory import LocalDirectory, UnusableDirectory
 
 from ...support.waiting import until
@@ -102,3 +103,15 @@ def test_a_callback_is_not_handed_to_a_destroyed_hub(monkeypatch):
     monkeypatch.setitem(sys.modules, "gevent", Mock())
     destroyed = Mock(**{"loop.run_callback_threadsafe.side_effect": ValueError("operation on destroyed loop")})
     assert [green.spawn(hub, print) for hub in (Mock(), Mock(loop=None), destroyed)] == [True, False, False]
+
+
+def test_a_connection_that_is_still_being_built_is_hidden_from_exit_and_fork(monkeypatch):
+    seen, make_engine = [], BlockingConnection._make_engine
+
+    def observe(connection):
+        seen.append((connection in process_exit._clients, connection in process._fork_resets))
+
+    monkeypatch.setattr(BlockingConnection, "_make_engine", lambda self: (observe(self), make_engine(self)))
+    with lessor.connect("tcp://127.0.0.1:1") as client:
+        observe(client._connection)
+    assert seen == [(False, False), (True, True)]
