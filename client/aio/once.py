@@ -130,7 +130,7 @@ def once(
         RuntimeWarning: with `replay`, the result cannot be stored, or it comes from a different function.
 
     >>> async def example(client):
-    ...     @lessor.aio.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=20)
+    ...     @lessor.aio.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=40)
     ...     async def handle(event_id):
     ...         return "handled"
     ...     print(await handle(1), await handle(1), await handle(2))

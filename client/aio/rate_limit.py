@@ -74,7 +74,7 @@ def rate_limit(
             one name with two values of `per`.
 
     >>> async def example(client):
-    ...     async with lessor.aio.rate_limit(("api", "alice"), 100, per="1m", timeout=30):
+    ...     async with lessor.aio.rate_limit(("api", "alice"), 100, per="1m", timeout=90):
     ...         print("calling the API")
     >>> run(example)
     calling the API

@@ -127,7 +127,7 @@ def once(
     Warns:
         RuntimeWarning: with `replay`, the result cannot be stored, or it comes from a different function.
 
-    >>> @lessor.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=20)
+    >>> @lessor.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=40)
     ... def handle(event_id):
     ...     return "handled"
     >>> print(handle(1), handle(1), handle(2))

@@ -74,7 +74,7 @@ def rate_limit(
         RuntimeWarning: the result is dropped without having been used, so nothing was limited; or the client uses
             one name with two values of `per`.
 
-    >>> with lessor.rate_limit(("api", "alice"), 100, per="1m", timeout=30):
+    >>> with lessor.rate_limit(("api", "alice"), 100, per="1m", timeout=90):
     ...     print("calling the API")
     calling the API
     """

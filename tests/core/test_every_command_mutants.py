@@ -36,8 +36,8 @@ from .support.queue_runs import run_queues, run_waiters
 pytestmark = pytest.mark.mutants
 
 LIKELY_SEEDS = {
-    "restore_drops_marks": 10,
-    "loss_report_ignored": 15,
+    "restore_drops_marks": 3,
+    "loss_report_ignored": 4,
     "postponed_move_lost": 1,
     "elapsed_permit_adjusted": 1,
     "move_beyond_the_budget": 1,
@@ -46,10 +46,11 @@ LIKELY_SEEDS = {
     "new_hope": 68,
     "waiter_leaves": 6,
     "permits_in_a_quota": 5,
-    "mark_is_longest_lease": 10,
+    "mark_is_longest_lease": 9,
     "marks_in_namespace": 10,
-    "marks_of_key": 5,
-    "result_beyond_quota": 13,
+    "marks_of_key": 7,
+    "result_beyond_quota": 5,
+    "whole_pool_taken": 8,
     "result_seen": 11,
 }
 
