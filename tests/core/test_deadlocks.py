@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state import deadlocks
+from lessor.core.state import deadlocks, wait_cycles
 from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import FOREVER, Adopt, Cancel, Claim, ClaimAny
@@ -274,6 +274,9 @@ def run_random_tasks(seed):
 @pytest.mark.parametrize("run", mostly_slow(range(12)))
 def test_the_shortcuts_never_change_the_result_of_the_full_search(run, monkeypatch):  # P1
     seed = derive_seed("shortcuts for deadlocks") + run
+    if run % 3 == 2:  # so that they often give up
+        monkeypatch.setattr(wait_cycles, "BACKWARD_STEPS_MAX", 5)
+        monkeypatch.setattr(wait_cycles, "FORWARD_STEPS_MAX", 10)
     with_both = run_random_tasks(seed)
     monkeypatch.setattr(deadlocks, "rule_out_backward", lambda *_: False)
     forward_only = run_random_tasks(seed)

@@ -198,3 +198,13 @@ def test_a_client_whose_only_request_met_an_outage_reports_afterwards():
             successor.describe("job")
         cluster.restart(1)
         assert cluster.client(session_dir="").acquire("job", timeout=60)
+
+
+def test_the_web_gateway_keeps_no_file_because_its_holders_are_remote(node, folder):
+    from lessor.web.clients import ClientPool
+
+    async def main():
+        async with ClientPool(node.endpoints)._connect("web") as client, client.lock("job"):
+            assert not folder.exists()
+
+    asyncio.run(main())

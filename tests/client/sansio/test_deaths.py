@@ -1,10 +1,14 @@
 """A client binds each session to its file, and reports deaths before its first claim and across outages."""
 
+from unittest import mock
+
 import pytest
 
 from lessor.client.sansio.deaths import DeathReporter
+from lessor.core.state.deaths import Deaths
 from lessor.core.wire import versions
 from lessor.core.wire.commands import BindSession, EndSession, Ping
+from lessor.core.wire.results import DeathsReported
 from lessor.core.wire.verifiers import derive_verifier
 
 from ...support.backlogs import set_budget
@@ -72,3 +76,10 @@ def test_older_nodes_delay_no_claim():
     reporter = DeathReporter((client := world.client()).protocol)
     world.finish(client.acquire(), within_ms=500)
     assert reporter.cluster == 0
+
+
+def test_the_file_of_another_keys_client_is_left_for_that_key(world):
+    client, reporter = start(world, None)
+    with mock.patch.object(Deaths, "report", return_value=DeathsReported((0,), is_complete=True)):
+        world.finish(report := client.begin(lambda done: reporter.report([bytes(16), SECRET], on_done=done)))
+    assert report.value == [SECRET]
