@@ -63,7 +63,10 @@ class LocalPresence(Presence):
         session = protocol.session if protocol.ends_with_process else None
         if session is self._session and (self._file is not None or protocol.local_node is self._node):
             return
-        self._remove()
+        if self._file is not None and not protocol.ends_with_process:
+            self._file.withdraw()
+        else:
+            self._remove()
         self._session, self._node = session, protocol.local_node
         if session is not None:
             attachment = session.number, session.ticket.attach, derive_proof(session.ticket.key)

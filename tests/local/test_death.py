@@ -222,3 +222,14 @@ def test_only_a_sealed_and_unlocked_file_proves_a_death(tmp_path):
     (tmp_path / "7-0-7").mkdir()
     until(lambda: session_files.find_dead(tmp_path) == [(3, 0, 7)], "no child is between fork and exec")
     alive.remove()
+
+
+@pytest.mark.slow
+def test_a_copy_that_is_restored_after_a_session_ticket_proves_nothing(client, directory):
+    client.acquire("job", ttl=3600)
+    (path,) = directory.sessions.iterdir()
+    copy, inode = path.read_bytes(), path.stat().st_ino
+    client.session_ticket()
+    (restored := path.with_name("restored")).write_bytes(copy)  # ext4 reuses a free inode at once
+    assert not path.exists()
+    assert restored.stat().st_ino != inode

@@ -97,10 +97,10 @@ class SessionDirectory:
 
     def remove_leftovers(self) -> None:
         """Delete the old files that are not locked, and that prove no death. At worst, a TTL then applies."""
-        dead = set(self.find_dead().values())
-        for name in set(self._list()) - dead:
+        for name in self._list():
             with suppress(OSError):
-                if time.time() - (self._path / name).lstat().st_mtime > LEFTOVER_S and self._read(name) is not None:
+                is_old = time.time() - (self._path / name).lstat().st_mtime > LEFTOVER_S
+                if is_old and (secret := self._read(name)) is not None and len(secret) != limits.SESSION_KEY_BYTES:
                     self.remove(name)
 
     def _list(self) -> list[str]:

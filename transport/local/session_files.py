@@ -70,10 +70,14 @@ class SessionFile:
 
     def withdraw(self) -> None:
         """Like `remove`, but keep the inode until `close`. A restored copy could otherwise get it, and fit the seal."""
-        with suppress(OSError):
-            if self._is_open():
-                os.ftruncate(self._fd, 0)
-            self._path.unlink()
+        if sys.platform == "win32":
+            self.remove()  # an open file cannot be deleted there
+        else:
+            with suppress(OSError):
+                if self._is_open():
+                    os.ftruncate(self._fd, 0)
+                    os.set_inheritable(self._fd, False)
+                self._path.unlink()
 
     def close(self) -> None:
         """Give up this process's share of the lock. Once no process has one, the client counts as dead."""
