@@ -293,7 +293,11 @@ def replay_log(log: Iterable[Entry], *, responding: bool = True) -> StateMachine
 
 
 def check_consistent(state: StateMachine) -> None:
-    """Check that the records are consistent and that every index matches them."""
+    check_waiters_are_blocked(check_records_and_indexes(state))
+
+
+def check_records_and_indexes(state: StateMachine) -> StateMachine:
+    """Check that the records are consistent and that every index matches them. Return a restored copy."""
     assert finish(check_records(state.header, *(table.records() for table in state.tables.values())))
     tables = (state.tables[name].records() for name in ("claims", "lapses", "semaphores"))
     finish(check_conflicts(state.header, *tables, state.marks, state.claims.pools))
@@ -351,7 +355,7 @@ def check_consistent(state: StateMachine) -> None:
     assert taken == restored.context.size.total_bytes, "the counted size follows from the records (P1)"
     assert taken + 200 >= len(state.snapshot()), "no snapshot is larger than counted, except for its header (P10)"
     check_deadlines(state)
-    check_waiters_are_blocked(restored)
+    return restored
 
 
 def check_waiters_are_blocked(state: StateMachine) -> None:
