@@ -42,7 +42,21 @@ def send_endless_message(target: Target, role: Role, part: bytes) -> None:
 @pytest.mark.parametrize("role", PORTS)
 def test_an_endless_message_is_not_kept_in_memory(target: Target, role: Role) -> None:  # P10, P11
     name = "subscriptions_endless" if role is Role.FEED else "messages_endless"
-    attack(target, "never_ends", lambda target, _: send_endless_message(target, role, bytes(2_000)), name, ENDED)
+
+    def count():
+        status = target.status()
+        return counter(status, name), counter(status, "connections_flooding")
+
+    def send(*_):
+        """While a role waits for the disk, the limit on unread bytes can close the connection first. Then try again."""
+        for _ in range(5):
+            before = count()
+            send_endless_message(target, role, bytes(2_000))
+            until(lambda before=before: count() != before, "the node to count why it closed the connection")
+            if count()[0] > before[0]:
+                return
+
+    attack(target, "never_ends", send, name, ENDED)
     until(lambda: target.memory() < target.initial_memory + 50 * MB, "the memory to be given back")
 
 
