@@ -28,8 +28,8 @@ The core makes the next checks. They are in `gateway.py`, and use the module tha
    cannot be buffered, a leader sends `Busy`, and any other node `Redirect`.
 6. Leadership (`members.py`). A node that is not the leader sends `Redirect`. Just after it has lost its leader, it
    first defers the request for a moment (`deferred.py`), because the election is probably about to end.
-7. Retry. A copy of a pending request gets no response of its own. If it is a claim that step 16 holds back, the copy
-   gets `Busy`.
+7. Retry. A copy of a pending request gets no response of its own. If step 16 holds the request back, the copy gets
+   `Busy`.
 8. Request number. A number that is out of range gets `Rejected`.
 9. Order of claims (`refused_claims.py`). A claim that would overtake a refused one gets `Busy`. If the client is too
    old to be told to slow down, its claims are first deferred for a moment and sorted.
@@ -45,8 +45,9 @@ The core makes the next checks. They are in `gateway.py`, and use the module tha
 15. Size and room. A session's ping that names no claims leaves the path here, to be merged with others (`pings.py`),
     and gets `Busy` if too many pings are unanswered. Any other request is encoded as a command. It gets `Rejected` if
     it is too large for a log entry, and then `Busy` if the commands in flight are at their limit in number or bytes.
-16. Pace (`shedding.py`). While the state has a backlog of work, a claim waits here without a response. Every other
-    command goes to the proposer at the end of the turn.
+16. Pace (`searches.py`, `shedding.py`). A command that searches the state waits here without a response while many
+    others are in flight. So does any claim while the state has a backlog of work. Every other command goes to the
+    proposer at the end of the turn.
 
 The last check is not the gateway's, because only the replicated state can resolve a session or a fencing token:
 
@@ -61,7 +62,7 @@ Guarantees
 
 - Unless this node fails, every request from a known key gets exactly one response: its result, Redirect, Busy or
   Rejected. A retry of a request that is still pending on the same connection shares that response, so retries cannot
-  pile up (P12). Retries of merged pings, and of claims that a backlog holds back, are answered separately.
+  pile up (P12). Retries of merged pings, and of commands that step 16 holds back, are answered separately.
 - A submitted request is reported as failed only if it certainly had no effect (P9).
 - A claim is not submitted before an earlier, conflicting claim that was refused on the same connection (P7).
 - A closed connection is reported after all its requests, and before those of the session's next connection (P7).

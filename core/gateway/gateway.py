@@ -74,6 +74,7 @@ from ..wire.traits import (
     SESSIONLESS,
     find_needed_upgrade,
     has_unicode_name,
+    is_search,
     required_version,
 )
 from ..wire.validation import check_operation
@@ -88,6 +89,7 @@ from .rate_limit import RateLimiter
 from .refusals import Refusal, Refusals
 from .refused_claims import RefusedClaims
 from .scans import ScansInFlight
+from .searches import SearchPacer
 from .shedding import ClaimPacer, LoadShedder
 from .status import StatusReporter, StatusUpdate
 
@@ -118,6 +120,7 @@ _NOT_ATTACHED = (SESSION_EXPIRED, SESSION_STOLEN)
 
 _AUDITED_TYPES, _SESSIONLESS_TYPES = dict.fromkeys(AUDITED_OPERATIONS), dict.fromkeys(SESSIONLESS)
 _SCAN_TYPES = dict.fromkeys(SCANS)
+_CLAIM_TYPES = dict.fromkeys((Claim, ClaimAny, ClaimPermits))
 _RENEWAL_TYPES = dict.fromkeys((Renew, RenewMany, Ping))
 """They only keep something alive, so they may overtake even the earlier requests of their own client."""
 _SPECIAL_RESULTS = dict.fromkeys((SessionOpened, SessionClosed, Failed, Declined, DeadlockDetected))
@@ -132,6 +135,7 @@ class GatewayTerm:
         self.pending_bytes = 0
         self.pings = PingMerger()
         self.pacer = ClaimPacer()
+        self.searches = SearchPacer()
         self.shedder = LoadShedder(self.pending)
         self.refused = RefusedClaims()
         self.scans = ScansInFlight()
@@ -297,7 +301,8 @@ class Gateway:
             return
         earlier = term.pending_by_number.get((connection.identity, number))
         if earlier is not None and self._is_retry(connection, request, earlier):
-            if earlier.tag in term.pacer.held:  # a client that gets no response to its probe holds back its pings
+            if earlier.tag in term.pacer.held or earlier.tag in term.searches.held:
+                # A client that gets no response to its probe holds back its pings.
                 self._send_busy(connection, number, Refusal.OVERLOADED, effects, self._get_pause_ms(connection))
             return
         if not 0 < number < INT_MAX:  # the state also stores number + 1
@@ -478,10 +483,21 @@ class Gateway:
             term.expedited_counts[connection.identity] += 1
             term.expedited.append(len(term.commands))
         term.pending_bytes += size
-        if term.pacer.is_active and kind in (Claim, ClaimAny, ClaimPermits):
+        if is_search(operation) or (kind in _CLAIM_TYPES and connection.identity in term.searches.queues):
+            term.searches.hold(connection.identity, tag, operation)
+            self._release_searches()
+        elif term.pacer.is_active and kind in _CLAIM_TYPES:
             term.pacer.held[tag] = command
         else:
             term.commands.append(command)
+
+    def _release_searches(self) -> None:
+        term = self._term
+        for tag, operation in term.searches.release():
+            if term.pacer.is_active and type(operation) in _CLAIM_TYPES:
+                term.pacer.held[tag] = term.pending[tag].command
+            else:
+                term.commands.append(term.pending[tag].command)
 
     def _is_retry(self, connection: ClientConnection, request: Request, earlier: _PendingRequest) -> bool:
         """Return whether `request` repeats a pending one, and does not merely reuse its number."""
@@ -554,6 +570,10 @@ class Gateway:
             self.summary = replace(self.summary, version=applied.version)
         if applied.responses:
             self._term.shedder.record_applied(max(map(itemgetter(0), applied.responses)))
+        self._term.searches.has_tasks_at_pools = applied.has_tasks_at_pools
+        if self._term.searches.in_flight:
+            self._term.searches.finish(map(itemgetter(0), applied.responses))
+            self._release_searches()
         for tag, work in applied.work:
             if tag in self._term.pending:
                 self._rate_limiter.charge_scan(self._term.pending[tag].connection, work, self._now_ms)

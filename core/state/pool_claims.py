@@ -73,7 +73,7 @@ class PoolClaims:
         claim.unconfirmed = 0 < operation.confirm_above_ms < claim.ttl_ms
         claim.pool = claims.pools.ensure(namespace, operation.resources).number
         result = self._scheduler.enqueue(claim, operation.wait_ms)
-        claims.pools.adjust_waiters(claim.pool, 0)  # after a deadlock, a new pool has none
+        claims.pools.adjust_waiters(claim, 0)  # after a deadlock, a new pool has none
         return result
 
     def _deny(self, operation: ClaimAny, queues: Queues, number: int) -> Denied:

@@ -23,6 +23,7 @@ class Pools:
 
     def __init__(self, context: Context) -> None:
         self.table: Table[PoolRecord] = Table(context.size)
+        self.waiting_tasks = 0  # the waiters that detect deadlocks
         self._waiter_counts: Counter[int] = Counter()
         self._context = context
 
@@ -41,8 +42,10 @@ class Pools:
             self.table.put(key_of(record), record)
         return record
 
-    def adjust_waiters(self, number: int, delta: int) -> None:
+    def adjust_waiters(self, claim: ClaimRecord, delta: int) -> None:
         """Count a pool's waiters, and delete it if it has none."""
+        number = claim.pool
+        self.waiting_tasks += delta if claim.chain else 0
         self._waiter_counts[number] += delta
         if not self._waiter_counts[number]:
             del self._waiter_counts[number]

@@ -44,6 +44,7 @@ class Traits(NamedTuple):
     upkeep: bool  # it only extends or ends a session or claim, so quotas are lenient with it
     audited: bool  # it causes events in `events.AUDITED`, which record the client's address
     holder: bool  # it can name a lease's holder in `session` and `attach`, and then fails after a takeover (P3)
+    searches: bool  # it may examine thousands of records that it leaves alone; see `is_search`
 
 
 _Y, _N = True, False
@@ -51,62 +52,62 @@ _Y, _N = True, False
 # fmt: off
 TRAITS: Final[dict[type, Traits]] = {
     #                                                                                     grows   upkeep  holder
-    #                               since                   kind          resend              urgent  audited
-    c.OpenSession:           Traits(v.FIRST,                Kind.CONTROL, Resend.ALWAYS,   _N, _Y, _N, _N, _N),
-    c.AttachSession:         Traits(v.FIRST,                Kind.CONTROL, Resend.ALWAYS,   _N, _Y, _N, _N, _N),
-    c.CloseSession:          Traits(v.FIRST,                Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
-    c.EndSession:            Traits(v.FIRST,                Kind.CONTROL, Resend.LOCAL,    _N, _N, _N, _Y, _N),
-    c.BindSession:           Traits(v.DEATH_REPORTS,        Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
-    c.ReportDeaths:          Traits(v.DEATH_REPORTS,        Kind.CONTROL, Resend.LOCAL,    _N, _Y, _N, _N, _N),
-    c.Ping:                  Traits(v.FIRST,                Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
-    c.KeepAlive:             Traits(v.FIRST,                Kind.CONTROL, Resend.LOCAL,    _N, _N, _N, _N, _N),
-    c.Claim:                 Traits(v.FIRST,                Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N),
-    c.ClaimAny:              Traits(v.POOL_WAITS,           Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N),
-    c.ClaimPermits:          Traits(v.COMBINED_LIMITS,      Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N),
-    c.AdjustPermit:          Traits(v.COMBINED_LIMITS,      Kind.WRITE,   Resend.BY_TOKEN, _N, _N, _N, _N, _N),
-    c.Cancel:                Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _Y, _N, _N),
-    c.Withdraw:              Traits(v.WITHDRAWALS,          Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
-    c.Amend:                 Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _N, _Y),
-    c.Renew:                 Traits(v.FIRST,                Kind.WRITE,   Resend.BY_TOKEN, _N, _Y, _Y, _N, _Y),
-    c.RenewMany:             Traits(v.BULK_RENEWALS,        Kind.WRITE,   Resend.BY_TOKEN, _N, _Y, _Y, _N, _Y),
-    c.Release:               Traits(v.FIRST,                Kind.WRITE,   Resend.BY_TOKEN, _N, _N, _Y, _N, _Y),
-    c.Complete:              Traits(v.STORED_RESULTS,       Kind.WRITE,   Resend.BY_TOKEN, _Y, _N, _Y, _N, _Y),
-    c.CompleteLate:          Traits(v.STORED_RESULTS,       Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N),
-    c.Break:                 Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N),
-    c.Unblock:               Traits(v.UNBLOCKING,           Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N),
-    c.ClearMarks:            Traits(v.MARKS,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N),
-    c.Adopt:                 Traits(v.FIRST,                Kind.WRITE,   Resend.BY_TOKEN, _N, _N, _N, _N, _N),
-    c.CreateSemaphore:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N),
-    c.UpdateSemaphore:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N),
-    c.ResizeSemaphore:       Traits(v.RESIZABLE_SEMAPHORES, Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N),
-    c.DeleteSemaphore:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N),
-    c.Pin:                   Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N),
-    c.Unpin:                 Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N),
-    c.CreateNamespace:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N),
-    c.AlterNamespace:        Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N),
-    c.DropNamespace:         Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N),
-    c.PutRegister:           Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _N, _Y),
-    c.EraseRegister:         Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _N, _Y),
-    c.PurgeRegisters:        Traits(v.SPACE_RECLAMATION,    Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N),
-    c.Transact:              Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _Y, _N),
-    c.Validate:              Traits(v.FIRST,                Kind.LOOKUP,  Resend.LOCAL,    _N, _N, _N, _N, _N),
-    c.GetRegister:           Traits(v.FIRST,                Kind.LOOKUP,  Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    c.DescribeNamespace:     Traits(v.FIRST,                Kind.LOOKUP,  Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    c.Describe:              Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    c.ListClaims:            Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    c.ListRecords:           Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    c.ListTombstones:        Traits(v.UNBLOCKING,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    c.ListMarks:             Traits(v.MARKS,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    c.ReadResult:            Traits(v.STORED_RESULTS,       Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    c.ReadRegisters:         Traits(v.REGISTER_READS,       Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    c.ReadEvents:            Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    inspection.Search:       Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    inspection.ListBlockers: Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    inspection.ReadTimeline: Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    inspection.ReadActivity: Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
-    access.Allow:            Traits(v.ACCESS_CONTROL,       Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _Y, _N),
-    access.Revoke:           Traits(v.ACCESS_CONTROL,       Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N),
-    access.ListKeys:         Traits(v.ACCESS_CONTROL,       Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    #                               since                   kind          resend              urgent  audited searches
+    c.OpenSession:           Traits(v.FIRST,                Kind.CONTROL, Resend.ALWAYS,   _N, _Y, _N, _N, _N, _N),
+    c.AttachSession:         Traits(v.FIRST,                Kind.CONTROL, Resend.ALWAYS,   _N, _Y, _N, _N, _N, _Y),
+    c.CloseSession:          Traits(v.FIRST,                Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N, _N),
+    c.EndSession:            Traits(v.FIRST,                Kind.CONTROL, Resend.LOCAL,    _N, _N, _N, _Y, _N, _N),
+    c.BindSession:           Traits(v.DEATH_REPORTS,        Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N, _N),
+    c.ReportDeaths:          Traits(v.DEATH_REPORTS,        Kind.CONTROL, Resend.LOCAL,    _N, _Y, _N, _N, _N, _N),
+    c.Ping:                  Traits(v.FIRST,                Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N, _N),
+    c.KeepAlive:             Traits(v.FIRST,                Kind.CONTROL, Resend.LOCAL,    _N, _N, _N, _N, _N, _N),
+    c.Claim:                 Traits(v.FIRST,                Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N, _N),
+    c.ClaimAny:              Traits(v.POOL_WAITS,           Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N, _N),
+    c.ClaimPermits:          Traits(v.COMBINED_LIMITS,      Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N, _N),
+    c.AdjustPermit:          Traits(v.COMBINED_LIMITS,      Kind.WRITE,   Resend.BY_TOKEN, _N, _N, _N, _N, _N, _N),
+    c.Cancel:                Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _Y, _N, _N, _N),
+    c.Withdraw:              Traits(v.WITHDRAWALS,          Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N, _N),
+    c.Amend:                 Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _N, _Y, _N),
+    c.Renew:                 Traits(v.FIRST,                Kind.WRITE,   Resend.BY_TOKEN, _N, _Y, _Y, _N, _Y, _N),
+    c.RenewMany:             Traits(v.BULK_RENEWALS,        Kind.WRITE,   Resend.BY_TOKEN, _N, _Y, _Y, _N, _Y, _N),
+    c.Release:               Traits(v.FIRST,                Kind.WRITE,   Resend.BY_TOKEN, _N, _N, _Y, _N, _Y, _N),
+    c.Complete:              Traits(v.STORED_RESULTS,       Kind.WRITE,   Resend.BY_TOKEN, _Y, _N, _Y, _N, _Y, _N),
+    c.CompleteLate:          Traits(v.STORED_RESULTS,       Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N, _N),
+    c.Break:                 Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N, _N),
+    c.Unblock:               Traits(v.UNBLOCKING,           Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N, _N),
+    c.ClearMarks:            Traits(v.MARKS,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N, _Y),
+    c.Adopt:                 Traits(v.FIRST,                Kind.WRITE,   Resend.BY_TOKEN, _N, _N, _N, _N, _N, _N),
+    c.CreateSemaphore:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N, _N),
+    c.UpdateSemaphore:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N, _N),
+    c.ResizeSemaphore:       Traits(v.RESIZABLE_SEMAPHORES, Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N, _Y),
+    c.DeleteSemaphore:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N, _N),
+    c.Pin:                   Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N, _N),
+    c.Unpin:                 Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N, _N),
+    c.CreateNamespace:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N, _N),
+    c.AlterNamespace:        Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N, _N),
+    c.DropNamespace:         Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N, _Y),
+    c.PutRegister:           Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _N, _Y, _N),
+    c.EraseRegister:         Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _N, _Y, _N),
+    c.PurgeRegisters:        Traits(v.SPACE_RECLAMATION,    Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N, _Y),
+    c.Transact:              Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _Y, _N, _N),
+    c.Validate:              Traits(v.FIRST,                Kind.LOOKUP,  Resend.LOCAL,    _N, _N, _N, _N, _N, _N),
+    c.GetRegister:           Traits(v.FIRST,                Kind.LOOKUP,  Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    c.DescribeNamespace:     Traits(v.FIRST,                Kind.LOOKUP,  Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    c.Describe:              Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    c.ListClaims:            Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    c.ListRecords:           Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    c.ListTombstones:        Traits(v.UNBLOCKING,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    c.ListMarks:             Traits(v.MARKS,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    c.ReadResult:            Traits(v.STORED_RESULTS,       Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    c.ReadRegisters:         Traits(v.REGISTER_READS,       Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    c.ReadEvents:            Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    inspection.Search:       Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    inspection.ListBlockers: Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    inspection.ReadTimeline: Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    inspection.ReadActivity: Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
+    access.Allow:            Traits(v.ACCESS_CONTROL,       Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _Y, _N, _N),
+    access.Revoke:           Traits(v.ACCESS_CONTROL,       Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N, _Y),
+    access.ListKeys:         Traits(v.ACCESS_CONTROL,       Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N, _N),
 }
 # fmt: on
 
@@ -133,6 +134,13 @@ IDEMPOTENT: Final = _select(lambda traits: traits.kind is not Kind.WRITE)
 SESSIONLESS: Final = _select(lambda traits: traits.kind not in (Kind.WRITE, Kind.SESSION))
 AUDITED_OPERATIONS: Final = _select(lambda traits: traits.audited)
 INSPECTIONS: Final = _select(lambda traits: traits.kind is Kind.SCAN and traits.since == v.INSPECTION)
+
+
+def is_search(operation: c.Operation) -> bool:
+    """Return whether an operation counts toward `SEARCH_WORK_MAX`, as does a wait that detects deadlocks."""
+    if type(operation) is c.Claim or type(operation) is c.ClaimAny:
+        return bool(operation.chain and operation.wait_ms)
+    return TRAITS[type(operation)].searches
 
 
 def optional_fields_version(operation: c.Operation) -> int:

@@ -164,6 +164,8 @@ ROWS = {
     "awaited task waits for the pool": lambda s, i: pool(s.pool_size, task=AWAITED + i),
     "much awaited task waits for the lock": lambda s, i: lock(LOCK, task=MUCH_AWAITED + i),
     "much awaited task waits for the pool": lambda s, i: pool(s.pool_size, task=MUCH_AWAITED + i),
+    "holder of the pool waits for it": lambda s, i: pool(s.pool_size, task=8),
+    "holder of the lock waits for it": lambda s, i: lock(LOCK, task=9),
     "wait for a permit": lambda s, i: rate(),
     "wait briefly for a permit": lambda s, i: rate(wait_ms=1_000),
     "try a permit": lambda s, i: rate(wait_ms=0),

@@ -25,6 +25,7 @@ CALLS_PER_EVENT = 300
 
 EXCEPTIONS = [
     ("much awaited task *", "*", 16, "Only following the waiters can rule out a deadlock, and none may go unreported"),
+    ("holder of the * waits for it", "*", 100, "The task may be in a cycle, so the full search runs, up to its limit"),
     ("report a disconnect", "*", 80, "Each of the session's own waiters is passed over, and may have been in the way"),
     ("return from an absence", "absent *", 30, "Each of the session's own waiters may have missed its turn"),
     ("attach", "*", 100, "It confirms the session's own claims, and returns a page of them"),
@@ -36,9 +37,6 @@ EXCEPTIONS = [
     ("clear marks", "*", 3, "An operator's command, which searches up to `PURGE_SEARCH_MAX` marks"),
 ]
 """The rows and shapes in which the work grows with what stays, by how many calls for each item at most, and why."""
-
-UNBOUNDED_ENTRIES = ("much awaited task *", "attach", "clear marks")
-"""The exceptions above for which an entry full of such commands also exceeds `ENTRY_CALLS_MAX` at this size."""
 
 ALWAYS_RUN = ("tasks at pools", "permits with timeouts", "permits that cannot fit")
 
@@ -89,6 +87,5 @@ def test_the_work_of_a_command_grows_only_with_what_it_grants_or_ends(shape):
 @pytest.mark.deep
 @pytest.mark.parametrize("shape", SHAPES)
 def test_no_full_entry_exceeds_its_work(shape):
-    rows = [row for row in ROWS if not any(fnmatch(row, names) for names in UNBOUNDED_ENTRIES)]
-    table = measure(shape, 2 * LARGE, limits.BATCH_COMMANDS_MAX, rows)
+    table = measure(shape, 2 * LARGE, limits.BATCH_COMMANDS_MAX, list(ROWS))
     assert [cell for cell in table.values() if cell["largest"] > ENTRY_CALLS_MAX] == []

@@ -13,9 +13,11 @@ import sys
 from itertools import accumulate
 
 from lessor.core import limits
+from lessor.core.gateway.searches import SearchPacer
 from lessor.core.state.queries.scheduler import QueryScheduler
 from lessor.core.wire.codec import encode
 from lessor.core.wire.entries import Batch
+from lessor.core.wire.traits import TRAITS
 
 from ..support.backlogs import has_backlog
 from .scenes import ROWS, Scene
@@ -24,12 +26,23 @@ from .scenes import ROWS, Scene
 def measure(scene, row):
     """Apply one entry of a row's commands, and then the entries that finish what it has postponed."""
     state, revision = scene.state, scene.state.revision
-    commands = list(map(encode, scene.list_commands(row)))
+    commands = list(map(encode, admit(state, scene.list_commands(row))))
     fitting = sum(size <= limits.BATCH_BYTES_MAX for size in accumulate(map(len, commands)))
     calls = [count_calls(state, Batch(scene.term, scene.elapsed_ms, tuple(commands[:fitting])))]
     while has_backlog(state) or state.open_sessions.first_in_grace():
         calls.append(count_calls(state, Batch(scene.term, scene.elapsed_ms + limits.ABSENCE_GRACE_MS, ())))
     return {"row": row, "total": sum(calls), "largest": max(calls), "events": state.revision - revision}
+
+
+def admit(state, commands):
+    """Return the commands that a gateway lets into the log at the same time."""
+    if type(commands[0].operation) not in TRAITS:  # they come from a node
+        return commands
+    pacer = SearchPacer()
+    pacer.has_tasks_at_pools = state.claims.pools.waiting_tasks > 0
+    for index, command in enumerate(commands):
+        pacer.hold(b"client", index, command.operation)
+    return commands[: len(pacer.release())]
 
 
 def count_calls(state, entry):

@@ -317,6 +317,7 @@ def check_records_and_indexes(state: StateMachine) -> StateMachine:
         assert sorted(state.open_sessions[number].claims) == owned, "a session knows its claims"
         assert list(state.open_sessions[number].waiters) == list(restored.open_sessions[number].waiters)
     assert state.claims.pools._waiter_counts == Counter(record.pool for record in claims if record.pool)
+    assert state.claims.pools.waiting_tasks == sum(bool(record.pool and record.chain) for record in claims)
     assert state.open_sessions.unresponsive == restored.open_sessions.unresponsive
     absent = [record.claim for record in claims if record.session and sessions[record.session].is_absent]
     waiting = {record.claim for record in claims if not (record.token or record.watermark)}

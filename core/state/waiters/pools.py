@@ -17,7 +17,7 @@ class PoolWaiters(LockWaiters):
         if is_new and not queues.has_pool(claim.pool):
             self._notify_contended(queues, pool.resources)
         self._sessions.add_waiter(claim)
-        self._claims.pools.adjust_waiters(claim.pool, 1)
+        self._claims.pools.adjust_waiters(claim, 1)
         queues.join_pool(claim.claim, pool)
 
     def leave(self, claim: ClaimRecord) -> tuple[Resource, ...]:
@@ -26,7 +26,7 @@ class PoolWaiters(LockWaiters):
         queues.leave_pool(claim.claim, claim.pool)
         is_last = not queues.has_pool(claim.pool)  # then every name has left the index
         self._context.budget -= search_cost(pools.names_of(claim) if is_last else vacated)
-        pools.adjust_waiters(claim.pool, -1)
+        pools.adjust_waiters(claim, -1)
         return vacated
 
     def is_ready(self, claim: ClaimRecord) -> bool:
