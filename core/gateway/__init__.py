@@ -54,8 +54,9 @@ The last check is not the gateway's, because only the replicated state can resol
 17. Session and permission (`core/state/machine.py`, `core/permissions.py`). When the command is applied, its session,
     if it needs one, and then the rights of its key are checked. A failure is a response with the result `Failed`.
 
-An admitted request can still end without a result. A scan that cannot start in time gets `Busy`. If the leader changes,
-every pending request gets a `Redirect` that marks its outcome as unknown.
+An admitted request can still end without a result. A scan that cannot start in time gets `Busy`, as does a search
+that is still held back when its connection closes. If the leader changes, every pending request gets a `Redirect` that
+marks its outcome as unknown.
 
 Guarantees
 ----------

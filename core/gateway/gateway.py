@@ -236,6 +236,7 @@ class Gateway:
                 self._members.update(message)
             case ConnectionClosed(identity):
                 self._closed[identity] = None
+                self._refuse_held_searches(identity, effects)
             case HostReport():
                 self._reports.add(message)
             case StatusUpdate():
@@ -498,6 +499,16 @@ class Gateway:
                 term.pacer.held[tag] = term.pending[tag].command
             else:
                 term.commands.append(term.pending[tag].command)
+
+    def _refuse_held_searches(self, identity: bytes, effects: Effects) -> None:
+        """They would delay the report of a closed connection, and until then its session is granted leases (P7)."""
+        term = self._term
+        for tag, operation in term.searches.remove(identity):
+            pending = term.pending.pop(tag)
+            term.pending_by_number.pop((identity, pending.number), None)
+            term.pending_bytes -= len(pending.command)
+            request = Request(pending.session, pending.number, pending.acked_below, operation)
+            self._refuse(pending.connection, request, Refusal.OVERLOADED, effects, slow_down=False)
 
     def _is_retry(self, connection: ClientConnection, request: Request, earlier: _PendingRequest) -> bool:
         """Return whether `request` repeats a pending one, and does not merely reuse its number."""

@@ -33,6 +33,10 @@ class SearchPacer:
         self.held[tag] = operation
         self.queues.setdefault(identity, deque()).append(tag)
 
+    def remove(self, identity: bytes) -> list[tuple[int, Operation]]:
+        """Remove and return the commands that are held for a connection."""
+        return [(tag, self.held.pop(tag)) for tag in self.queues.pop(identity, ())]
+
     def finish(self, applied_tags: Iterable[int]) -> None:
         for tag in applied_tags:
             self._work -= self.in_flight.pop(tag, 0)

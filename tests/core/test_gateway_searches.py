@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 
 from lessor.core import limits
+from lessor.core.gateway import ConnectionClosed
 from lessor.core.wire import versions
-from lessor.core.wire.commands import FOREVER, AttachSession, Cancel, ClaimAny, ClearMarks
+from lessor.core.wire.commands import FOREVER, AttachSession, Cancel, ClaimAny, ClearMarks, ReportDisconnects
 from lessor.core.wire.messages import Applied, Leadership
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Resource
@@ -25,8 +26,8 @@ class Leader(GatewayHarness):
         super().__init__()
         self.step(Leadership("leader", OWN_BALLOT, 2), replace(self.gateway.summary, version=versions.LATEST))
 
-    def send(self, operations, connection=ALICE, first=1):
-        requests = [request(number, operation=item) for number, item in enumerate(operations, first)]
+    def send(self, operations, connection=ALICE, first=1, session=7):
+        requests = [request(number, session, item) for number, item in enumerate(operations, first)]
         return self.send_requests(*requests, connection=connection)
 
     def commit(self, *, has_tasks_at_pools=False):
@@ -97,6 +98,29 @@ def test_a_retry_of_a_held_search_shows_that_the_leader_is_alive():
     assert leader.send([POOL], first=FEW + 1) == [(ALICE, Busy(FEW + 1))]
     leader.commit()
     assert leader.commit() == [FEW + 1]
+
+
+def test_held_searches_do_not_delay_the_report_that_their_client_has_gone():
+    leader = Leader()
+    leader.send([POOL] * 10 * FEW)
+    leader.send([POOL], BOB, first=1_000, session=8)
+    refusals = leader.step(ConnectionClosed(ALICE.identity))
+    assert refusals == [(ALICE, Busy(number + 1)) for number in range(FEW, 10 * FEW)]
+    leader.commit()
+    assert [command.operation for _, command in leader.submitted] == [ReportDisconnects((7,)), POOL]
+    leader.commit()
+    term = leader.gateway._term
+    assert (term.pending, term.pending_by_number, term.pending_bytes, term.searches.held) == ({}, {}, 0, {})
+
+
+def test_a_client_that_reconnects_keeps_the_order_of_its_held_claims():
+    leader = Leader()
+    leader.send([LOCK] * (FEW + 1))
+    leader.step(ConnectionClosed(ALICE.identity))
+    leader.send([claim()], first=FEW + 2)
+    assert FEW + 2 not in leader.commit()
+    leader.send([LOCK, claim()], first=FEW + 1)
+    assert leader.commit() == [FEW + 1, FEW + 2]
 
 
 def test_the_state_counts_only_the_waiters_for_pools_that_detect_deadlocks():

@@ -2,6 +2,8 @@
 
 import pytest
 
+from lessor.core.gateway.searches import SearchPacer
+
 from .mutants.permits import COMBINED
 from .mutants.transfer import QUIET
 from .mutants.waiting import DISCONNECTS, PERMITS, POOLS
@@ -29,3 +31,20 @@ def test_queues_keep_their_order_while_waiters_leave_and_return(workload: dict[s
     verdicts = [run_seed(seed, changes=changes) for seed in range(1, 5)]
     assert [verdict.failure for verdict in verdicts if verdict.failure] == []
     assert any("a waiter back in its place" in verdict.coverage for verdict in verdicts)
+
+
+@pytest.mark.deep
+def test_every_guarantee_holds_while_searches_wait_in_the_gateway(monkeypatch):
+    release, held = SearchPacer.release, []
+
+    def record_held(pacer):
+        released = release(pacer)
+        held.extend(pacer.held)
+        return released
+
+    monkeypatch.setattr(SearchPacer, "release", record_held)
+    faults = {name: DISCONNECTS[name] for name in ("fault_every_ms", "disconnect_client", "session_timeout_ms")}
+    changes = MUTANT_DEFAULTS | POOLS | faults | {"clients": 4, "limits": (("SEARCH_WORK_MAX", 1),)}
+    verdicts = [run_seed(seed, changes=changes) for seed in range(1, 9)]
+    assert [verdict.failure for verdict in verdicts if verdict.failure] == []
+    assert held
