@@ -7,7 +7,7 @@ from typing import Final
 from ...client.ops.status import ClusterStatus, init_cluster, query_addresses
 from ...core import limits
 from ...core.diagnostics.conditions import ConditionKind
-from ...core.diagnostics.diagnosis import find_empty_replica
+from ...core.diagnostics.diagnosis import find_duplicate_id, find_empty_replica
 from ...core.errors import LessorError
 from ...core.wire.requests import StatusResponse
 from .. import exit_codes
@@ -67,7 +67,10 @@ def run(options: argparse.Namespace) -> int:
     if latest.last_token < options.tokens_above:
         raise _InitFailed(
             f"the cluster already exists and its last token is {latest.last_token}, which is below --tokens-above "
-            f"{options.tokens_above}; nothing was changed. Initialize a new cluster on empty data directories"
+            f"{options.tokens_above}; nothing was changed. If no client has used it yet, stop all its nodes, and "
+            "initialize a new cluster on empty data directories. Otherwise that would lose its data and grant locks "
+            "that are still held; restoring a fresh backup keeps the data, and raises the tokens to at least "
+            f"{limits.RESTORE_COUNTER_GAP}"
         )
     if options.json:
         members = {str(member.node): member.endpoint for member in latest.members}
@@ -122,6 +125,8 @@ def _request_init(cluster: ClusterStatus, tokens_above: int) -> tuple[str, bool]
     addresses = query_addresses([node.endpoint for node in cluster.nodes if node.response], POLL_TIMEOUT_S)
     if replica := find_empty_replica(addresses.by_endpoint):
         raise _InitFailed(f"nothing was changed: {replica}")
+    if duplicate := find_duplicate_id(addresses.by_endpoint | cluster.by_endpoint):
+        raise _InitFailed(f"nothing was changed: {duplicate}")
     reference = cluster.responses[0]
     _validate_members(cluster, reference)
     coordinator = min(reference.members, key=lambda member: member.node)

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from ...client.ops.status import ClusterStatus, change_member, query_status
+from ...core.diagnostics.releases import describe_old_release
 from ...core.endpoints import normalize
 from ...core.errors import BadRequest, LessorError
 from ...core.paxos.copy_progress import CopyWatch
@@ -240,6 +241,8 @@ def _validate_joining_node(status: StatusResponse, node_id: int, endpoint: str, 
         raise _MemberError(f"{endpoint} is node {status.node}, not node {node_id}; correct the ID or the endpoint")
     if not status.joined_as or status.identity not in (0, leader.identity):
         raise _MemberError(f"node {node_id} at {endpoint} was not started with --join on an empty directory")
+    if cause := describe_old_release(status, leader):
+        raise _MemberError(f"{cause}; upgrade it to {leader.version}, and then run this command again")
 
 
 def _is_applied(request: ChangeMember, leader: StatusResponse) -> bool:

@@ -179,7 +179,7 @@ def _format_state_summary(cluster: ClusterStatus) -> str:
     counts += f", {pluralize(latest.counter('marks'), 'mark')}"
     version = f"state version {latest.state_version}"
     if latest.state_version < versions.LATEST:
-        version += f", will upgrade to {versions.LATEST} once every node supports it"
+        version += f", will upgrade to {versions.LATEST} once every node supports it and has responded"
     return f"also stored: {counts}\n{pluralize(latest.lapsed, 'lease')} lapsed recently\n{version}"
 
 

@@ -13,11 +13,12 @@ from .. import limits
 from ..ballot import quorum
 from ..effects import Role
 from ..paxos.copy_progress import CopyProgress
-from ..paxos.membership import describe_missing_cluster
+from ..paxos.membership import describe_missing_cluster, format_nodes
 from ..value import value
 from ..wire.requests import Condition, StatusResponse
 from .capacity import diagnose_capacity
 from .conditions import ConditionKind, find_condition, sort_by_severity
+from .releases import describe_old_release
 
 EXIT_TIMEOUT_S: Final = 120
 """How long a role may be unresponsive before the node exits, whether or not a supervisor checks its health. No turn
@@ -28,6 +29,17 @@ PEER_DISCOVERY_US: Final = 3_000_000
 
 RECOVERY_HINT: Final = (
     "If the majority is lost for good, `lessor backup FILE --from-data DIR` saves the state of a stopped node"
+)
+
+STRAY_MEMBER_HINT: Final = (
+    "If a member has formed a cluster of its own, stop it and the clients that hold its locks, start it with --join "
+    "and the full --cluster on an empty directory, and run `lessor member replace N`. If it has issued higher tokens, "
+    "also back up the cluster and restore that backup on all nodes"
+)
+
+_LOST_DATA_HINT: Final = (
+    "If a whole cluster has lost its data, restore a backup instead: a new one would grant locks that are still held, "
+    "and reuse tokens"
 )
 
 EMPTY_SERVER: Final = ConditionKind.WAITING_FOR_INIT.create(
@@ -141,7 +153,10 @@ def _diagnose_non_voter(status: StatusResponse, observations: Observations) -> C
         return _admission_condition(node, f"lessor member replace {node}", alternative)
     if _is_single_server(status):
         return replace(EMPTY_SERVER, node=node)
-    remedy = f"run it once all nodes are up; to join an existing cluster, run `lessor member add {node} ENDPOINT` there"
+    remedy = (
+        f"run it once all nodes are up; to join an existing cluster, run `lessor member add {node} ENDPOINT` there, or "
+        f"replace node {node} if `lessor member list` shows it. {_LOST_DATA_HINT}"
+    )
     return ConditionKind.WAITING_FOR_INIT.create(node, f"node {node} is empty and waiting for `lessor init`", remedy)
 
 
@@ -204,7 +219,11 @@ def _check_configuration(status: StatusResponse, observations: Observations) -> 
         if not status.leader:  # a replaced node is ignored by all its peers
             remedy = f"if node {node} was replaced, stop it; otherwise {remedy}"
         if not status.leader and _may_be_restored(status):
-            remedy = f"check that all directories come from the same run of `lessor restore`; {remedy}"
+            remedy = (
+                "run `lessor doctor` with all members' endpoints: if the others have a leader, this node needs "
+                f"`lessor member replace {node}`. If not, check that all directories come from the same run of "
+                f"`lessor restore`; {remedy}"
+            )
         cause = f"node {observations.mismatch_reported_by} has a different data directory on record for node {node}"
         yield ConditionKind.INCARNATION_MISMATCH.create(node, cause, remedy)
     if configured.get(node) == "" and len(status.members) > 1:
@@ -233,7 +252,8 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
     clusters = {status.identity: endpoint for endpoint, status in responses.items() if status and status.identity}
     if len(clusters) > 1:  # any further diagnosis would confuse nodes with the same ID
         cause = f"{' and '.join(clusters.values())} belong to different clusters"
-        remedy = find_restore_advice(statuses) or "correct --endpoints, or stop the wrong node"
+        hint = f". {STRAY_MEMBER_HINT}" if any(len(status.members) > 1 for status in statuses) else ""
+        remedy = find_restore_advice(statuses) or f"correct --endpoints, or stop the wrong node{hint}"
         return (ConditionKind.TWO_CLUSTERS.create(0, cause, remedy),)
     newest = newest_status(statuses)
     members = filter_members(statuses)
@@ -279,19 +299,80 @@ def find_empty_replica(responses: Mapping[str, StatusResponse | None]) -> Condit
     )
 
 
+def find_duplicate_id(responses: Mapping[str, StatusResponse | None]) -> Condition | None:
+    """Given the statuses of empty nodes, return a condition if several have the same ID."""
+    servers: dict[int, dict[int, str]] = {}
+    for endpoint, status in responses.items():
+        if status is not None:  # one server may respond at several addresses
+            servers.setdefault(status.node, {}).setdefault(status.incarnation, endpoint)
+    for node, endpoints in servers.items():
+        if len(endpoints) > 1:
+            return ConditionKind.WAITING_FOR_INIT.create(
+                0,
+                f"{' and '.join(endpoints.values())} are separate servers that call themselves node {node}",
+                "to form one cluster, start each on an empty directory with --join, its own --node-id and the same "
+                "--cluster; for a single server, stop the others, or correct --endpoints",
+            )
+    return None
+
+
 def find_restore_advice(statuses: Sequence[StatusResponse]) -> str:
-    """Return a remedy if nodes of different clusters look as if a restore had not reached them all, or else ""."""
+    """Return a remedy if nodes of different clusters look as if they were meant to be one, or else ""."""
+    statuses = [status for status in statuses if status.identity]
+    if advice := _advise_keeping_majority(statuses):
+        return advice
     layouts = {(status.cluster, *[member.endpoint for member in status.members]) for status in statuses}
-    if len(layouts) == 1 and len(set(map(_may_be_restored, statuses))) > 1:
-        return (
-            "if a restore has missed a node, stop that node, and install its part with `lessor restore PART --data DIR`"
-        )
-    if len(layouts) > 1 or not all(map(_may_be_restored, statuses)):
+    if len(layouts) > 1 or not any(map(_may_be_restored, statuses)):
         return ""
-    return (
-        "their directories come from separate runs of `lessor restore`, each of which creates a new cluster; give all "
-        "nodes their directories from the same run"
+    # A member that is down, or was not queried, may complete a majority.
+    first = (
+        "start all members, and run `lessor doctor` with all their endpoints. If a majority belongs to one cluster, "
+        "keep its data, and use `lessor member replace` for the others. Otherwise"
     )
+    if all(map(_may_be_restored, statuses)):
+        return (
+            f"{first} their directories come from separate runs of `lessor restore`, each of which creates a new "
+            "cluster; stop all nodes, restore once more, and give them all their directories from that run"
+        )
+    return (
+        f"{first}, if a restore has missed a node, stop that node, and install its part with "
+        "`lessor restore PART --data DIR`"
+    )
+
+
+def _advise_keeping_majority(statuses: Sequence[StatusResponse]) -> str:
+    """Return a remedy if only one cluster has a majority, and the other nodes stand in for its missing members."""
+    working = {status.identity for status in statuses if _has_majority(status, statuses)}
+    kept = [status for status in statuses if status.identity in working]
+    strays = [status for status in statuses if status.identity not in working]
+    if len(working) != 1 or not strays:
+        return ""
+    newest, present = newest_status(kept), {status.node for status in kept}
+    vacant = {(member.node, member.endpoint) for member in newest.members if member.node not in present}
+    if not all((status.node, _own_endpoint(status)) in vacant for status in strays):
+        return ""
+    node = min(status.node for status in strays)
+    advice = (
+        f"the cluster of node {min(present)} has a majority, so keep its data. Stop node {node}, move its data aside, "
+        f"start it with --join on an empty directory, and run `lessor member replace {node}`"
+    )
+    if others := sorted({status.node for status in strays} - {node}):
+        advice += f". Stop node {format_nodes(others)} before that command, and then replace it in the same way"
+    if any(status.last_token > newest.last_token for status in strays):
+        advice += (
+            f". Only if clients have ever had locks from node {node}'s cluster, whose tokens are higher, back up the "
+            "majority instead, and restore that backup on all nodes"
+        )
+    return advice
+
+
+def _has_majority(status: StatusResponse, statuses: Sequence[StatusResponse]) -> bool:
+    voters = {other.node for other in statuses if other.identity == status.identity and status.includes(other)}
+    return bool(status.leader) or len(voters) >= quorum(len(status.members) or 1)
+
+
+def _own_endpoint(status: StatusResponse) -> str | None:
+    return next((member.endpoint for member in status.members if member.node == status.node), None)
 
 
 def newest_status(statuses: Iterable[StatusResponse]) -> StatusResponse:
@@ -326,7 +407,9 @@ def _diagnose_uninitialized(
         find_condition(status.conditions, ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.JOINING)
         for status in statuses
     ]
-    remedy = "create a new cluster with `lessor init`, or start the existing one"
+    if not any(awaiting_admission) and (duplicate := find_duplicate_id(responses)):
+        return [duplicate]
+    remedy = f"create a new cluster with `lessor init`, or start the existing one. {_LOST_DATA_HINT}"
     if None in responses.values() or len(statuses) < len(newest_status(statuses).members):
         remedy = "start and query the other nodes, which may hold an existing cluster's data"
     elif all(map(_is_single_server, statuses)) and not any(awaiting_admission):
@@ -389,6 +472,15 @@ def _latest_leader(statuses: Iterable[StatusResponse]) -> int:
 def _diagnose_non_member(status: StatusResponse, newest: StatusResponse, *, is_needed: bool = False) -> Condition:
     """`is_needed` means that the node has applied a membership change that the responding members have not."""
     node = status.node
+    if _awaits_admission(status) and (cause := describe_old_release(status, newest)):
+        remedy = f"upgrade it to {newest.version}, and run `{_format_admit_command(node, newest)}`"
+        return ConditionKind.WAITING_FOR_ADMISSION.create(node, cause, remedy)
+    if _is_empty(status) and _is_single_server(status) and _is_single_server(newest):
+        return ConditionKind.WAITING_FOR_ADMISSION.create(
+            node,
+            f"a separate server without data also calls itself node {node}",
+            "stop it, and do not initialize it; to join the other server, it needs its own --node-id and a --cluster",
+        )
     if joining := find_condition(status.conditions, ConditionKind.JOINING):
         return joining
     if is_needed:
@@ -451,7 +543,9 @@ def _check_availability(
         verb = "are" if needed > 1 else "is"
         cause = f"no leader is known: {count} of {size} nodes can vote, and {needed} {verb} needed"
         remedy = "bring the others back; until then leases cannot be renewed, and holders stop when their leases expire"
-        yield ConditionKind.NO_MAJORITY.create(0, cause, f"{remedy}. {RECOVERY_HINT}" if long_outage else remedy)
+        if long_outage:
+            remedy += f". They may only be cut off, so run `lessor status` on their own hosts. {RECOVERY_HINT}"
+        yield ConditionKind.NO_MAJORITY.create(0, cause, remedy)
     elif not leader and unreachable and len(statuses) < count:
         # Peers count a dead node as heard for a few seconds, so it is too early to tell whether a majority is left.
         cause = f"no leader is known, and there is no response from {', '.join(unreachable)}"
@@ -467,8 +561,17 @@ def _check_availability(
         cause = f"only {count} of {size} nodes {state}: if one more fails, nothing can be acquired"
         yield ConditionKind.NO_FAULT_TOLERANCE.create(0, cause, "bring the others back")
     for member in down:
+        remedy = "start it, or check its log and the network"
         yield ConditionKind.MEMBER_DOWN.create(
             member.node,
             f"member node {member.node} is unreachable at {member.endpoint}",
-            "start it, or check its log and the network",
+            f"{remedy}. {_advise_replacing(member.node)}" if leader else remedy,
         )
+
+
+def _advise_replacing(node: int) -> str:
+    """Return the remedy for a member that cannot start, in a cluster that still has a majority."""
+    return (
+        "If its data is lost or damaged, start it with --join on an empty directory, and run "
+        f"`lessor member replace {node}`"
+    )

@@ -469,3 +469,16 @@ def test_two_servers_behind_one_name_are_reported(doctor: Callable[..., CliResul
         until(lambda: any(it.identity for it in query_status([replica.endpoints]).responses), "it has an identity")
         result = doctor(service)
     assert (result.code, "stop all but one" in result.out) == (exit_codes.FAILED, True), result.out
+
+
+@pytest.mark.parametrize(
+    ("listening", "is_anonymous", "is_open"),
+    [("0.0.0.0:7411", True, True), ("0.0.0.0:7411", False, False), ("127.0.0.1:7411, [::1]:7411", True, False)],
+)
+def test_an_open_cluster_is_reported_without_failing(
+    run: Run, monkeypatch: pytest.MonkeyPatch, listening: str, *, is_anonymous: bool, is_open: bool
+) -> None:
+    found = probe(*[status(node, listening=listening) for node in ENDPOINTS], is_anonymous=is_anonymous)
+    monkeypatch.setattr("lessor.cli.commands.doctor.probe_cluster", lambda *_: found)
+    result = run("doctor", "--strict")
+    assert (result.code, "anyone" in result.out, "all is well" in result.out) == (exit_codes.OK, is_open, not is_open)

@@ -11,6 +11,7 @@ from lessor.core.ballot import Ballot
 from lessor.core.diagnostics.conditions import ConditionKind, find_outage, prevents_readiness
 from lessor.core.diagnostics.diagnosis import Observations, Vitals, diagnose_cluster, diagnose_node, find_empty_replica
 from lessor.core.diagnostics.maintenance import find_stop_blocker
+from lessor.core.diagnostics.releases import STATE_VERSIONS
 from lessor.core.effects import Role
 from lessor.core.errors import LessorError
 from lessor.core.wire import versions
@@ -321,3 +322,37 @@ def test_an_empty_server_behind_the_same_name_as_one_with_data_is_a_second_clust
     assert "to second, which has the data, and to a second, empty server at first" in str(found)
     assert find_empty_replica({"first": empty, "second": empty}) is None
     assert find_empty_replica({"first": status(2, **EMPTY), "second": status()}) is None, "it is about to join"
+
+
+@pytest.mark.parametrize("revision", [5, limits.RESTORE_COUNTER_GAP], ids=["original", "restored earlier"])
+@pytest.mark.parametrize(("queried", "leader"), [((1, 2), 1), ((1, 2), 0), ((2,), 1)])
+def test_a_majority_is_never_advised_to_give_up_its_state(revision: int, queried: tuple[int, ...], leader: int) -> None:
+    nodes = {"3": status(3, identity=3, revision=limits.RESTORE_COUNTER_GAP, leader=0, unheard=(1, 2))}
+    nodes |= {str(n): status(n, revision=revision, leader=leader, unheard=(3,)) for n in queried}
+    (condition,) = diagnose_cluster(nodes)
+    assert "`lessor member replace 3`" in condition.remedy
+    assert "restore" not in condition.remedy
+
+
+def test_a_member_of_another_working_cluster_is_not_advised_to_give_up_its_state() -> None:
+    (condition,) = diagnose_cluster({"1": status(1), "2": status(2), "3": status(3, identity=3)})
+    assert condition.remedy.startswith("correct --endpoints")
+
+
+@pytest.mark.parametrize(("release", "is_old"), [("0.8.0", True), ("0.9.1", True), ("0.10.0", False), ("1.0", False)])
+def test_a_new_node_whose_release_cannot_read_the_state_is_advised_to_upgrade(release: str, *, is_old: bool) -> None:
+    nodes = {str(n): status(n, version="0.10.1", state_version=11) for n in (1, 2)}
+    conditions = diagnose_cluster(nodes | {"3": status(3, **EMPTY, version=release)})
+    assert ("upgrade" in conditions[0].remedy) == is_old
+
+
+def test_every_superseded_state_version_has_a_release() -> None:
+    assert max(STATE_VERSIONS.values()) >= versions.LATEST - 1
+
+
+def test_separate_servers_with_one_id_are_neither_initialized_nor_admitted() -> None:
+    alone = {"members": (MemberStatus(1, "", True, (), 11, 11),)}
+    empty = status(**EMPTY, **alone)
+    for other in (status(**alone), status(**EMPTY | {"incarnation": 98}, **alone)):
+        assert "separate server" in diagnose_cluster({"a": other, "b": empty})[0].cause
+    assert "separate server" not in diagnose_cluster({"a": empty, "alias": empty})[0].cause

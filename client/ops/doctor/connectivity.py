@@ -2,13 +2,14 @@
 
 from ....core import limits
 from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
-from ....core.diagnostics.diagnosis import find_restore_advice
+from ....core.diagnostics.diagnosis import STRAY_MEMBER_HINT, find_restore_advice
 from ....core.effects import Role
 from ....core.endpoints import is_valid, parse
+from ....core.listening import is_loopback
 from ....transport.resolver import parse_host
 from ..formatting import pluralize
 from ..status import CLOSED_CAUSES, CLOSED_ERROR, CLOSED_REMEDY, UNREACHABLE_ERROR, ClusterStatus, NodeStatus
-from .model import GOOD, Finding, ProbedCluster, format_nodes
+from .model import GOOD, SECURITY, Finding, ProbedCluster, format_nodes
 
 
 def check_endpoints(cluster: ProbedCluster) -> list[Finding]:
@@ -121,9 +122,15 @@ def check_identity(cluster: ProbedCluster) -> list[Finding]:
         name = node.response.cluster
         detail = " of the same name, created separately" if name == first.cluster else f", {name!r}"
         text = f"{node.endpoint} belongs to another cluster{detail}"
-        advice = find_restore_advice([first, node.response]) or remedy
+        advice = find_restore_advice(ClusterStatus(cluster.probe.nodes).responses)
+        if not advice:
+            advice = f"{remedy}. {STRAY_MEMBER_HINT}" if cluster.node_id_at(node.endpoint) else remedy
         if node.endpoint not in cluster.probe.user_endpoints and len(first.members) == 1:
-            advice = "one host name leads to several servers, which grant the same locks; stop all but one"
+            advice = (
+                "one host name leads to several servers, which grant the same locks; stop all but one, and the clients "
+                "that hold their locks. If a stopped server has issued higher tokens, back up the remaining one and "
+                "restore that backup, which raises its tokens"
+            )
         findings.append(
             Finding(FAULT, "identity", text, advice, node.response.node, node.endpoint, ConditionKind.TWO_CLUSTERS)
         )
@@ -141,6 +148,21 @@ def check_listening(cluster: ProbedCluster) -> list[Finding]:
         f"node {status.node} listens on {status.listening}" for status in statuses if status.listening
     )
     return [Finding(GOOD, "endpoints", "; ".join(parts))] if parts else []
+
+
+def check_security(cluster: ProbedCluster) -> list[Finding]:
+    """Report the nodes that responded without asking for a key, unless only their own machine can reach them."""
+    exposed = {
+        status.node
+        for status in ClusterStatus(tuple(cluster.nodes)).responses
+        if status.listening
+        and not is_loopback(address.rpartition(":")[0].strip("[]") for address in status.listening.split(", "))
+    }
+    if not (exposed and cluster.probe.is_anonymous):
+        return []
+    text = f"the cluster has no secret, so anyone who can reach {format_nodes(exposed)} can take or break any lock"
+    remedy = "unless you trust the whole network, set the same LESSOR_SECRET for all nodes and clients"
+    return [Finding(WARNING, SECURITY, text, remedy)]
 
 
 def check_feeds(cluster: ProbedCluster) -> list[Finding]:

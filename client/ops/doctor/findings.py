@@ -66,6 +66,7 @@ CHECKS: Final[tuple[Callable[[ProbedCluster], list[Finding]], ...]] = (
     connectivity.check_endpoints,
     connectivity.check_listening,
     connectivity.check_identity,
+    connectivity.check_security,
     check_conditions,
     consensus.check_leader,
     consensus.check_peers,

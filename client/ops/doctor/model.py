@@ -17,6 +17,9 @@ from ..status import ClusterStatus, NodeStatus
 GOOD: Final = "good"
 LEVELS: Final = (FAULT, WARNING, GOOD)
 
+SECURITY: Final = "security"
+"""The check whose warning never affects the exit code, because a trusted network is a supported set-up."""
+
 
 @dataclass(frozen=True, slots=True)
 class JobMarker:
@@ -68,6 +71,8 @@ class ProbeResult:
     quotas: Quotas = field(default_factory=Quotas)
     empty_replica: Condition | None = None
     """Set if a host name leads to an empty server as well as to one that has data."""
+    is_anonymous: bool = False
+    """Whether the probe had neither a key nor the secret."""
 
 
 @dataclass(frozen=True, slots=True)
