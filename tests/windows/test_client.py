@@ -114,8 +114,9 @@ with lessor.connect(sys.argv[1]) as client, client.lock("mine") as lease:
     with lessor.connect(node.endpoints) as client, client.lock("job"):
         process = start(*PYTHON, with_ctrl_c(program), node.endpoints)
         read_until(process.stdout, "waiting")
-        for _ in range(20):
-            client.ping()  # lets it enter the wait
+        with lessor.connect(node.endpoints, auto_ping=False) as idle:  # its pings wait for the gateway's timer
+            for _ in range(20):
+                idle.ping()  # lets it enter the wait
         status, output = press_ctrl_c(process)
     assert (status, output.splitlines()[0]) == (0, "interrupted")
 

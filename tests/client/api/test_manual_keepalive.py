@@ -11,6 +11,7 @@ import lessor
 from lessor.client.errors import Unavailable
 from lessor.client.states import LeaseState
 from lessor.core.wire.commands import Ping
+from lessor.core.wire.results import Pong
 
 from ...support.fake_service import FakeClient, World
 from ...support.timeouts import escalating_timeouts
@@ -54,6 +55,13 @@ def test_a_manually_pinged_session_lasts_as_long_as_its_pings() -> None:
     assert not isinstance(ping(client), Unavailable), "it continues with a new session"
     assert len(notifications) == 1
     assert notifications[0].startswith("the service ended the session: it timed out")
+
+
+@pytest.mark.parametrize("auto_ping", [True, False])
+def test_a_manual_ping_waits_to_be_merged_only_if_it_replaces_the_automatic_ones(*, auto_ping: bool) -> None:
+    world = World()
+    assert isinstance(ping(world.client(SESSION_MS, auto_ping=auto_ping)), Pong)
+    assert [bool(sent.claims) for sent in pings(world)] == [auto_ping], "a gateway merges only empty pings"
 
 
 def test_a_client_that_waits_for_a_lease_needs_no_manual_pings() -> None:
