@@ -6,8 +6,8 @@ from typing import Final
 
 from ...client.errors import NotHeldError, Unavailable
 from ...client.ops.marks import serialize_mark
-from ...client.sync.client import Client
 from ...client.sync.inspector import Inspector
+from ...client.sync.lease_client import LeaseClient
 from ...core.text import format_shell_name
 from ...core.wire.commands import ClearMarks
 from ...core.wire.results import MarkInfo
@@ -20,7 +20,7 @@ from ..polling import Progress
 CONSEQUENCE: Final = "Work that was marked as done can then run again, and a rate limit admits more calls."
 
 
-def clear_one(client: Client, mark: MarkInfo, options: argparse.Namespace) -> int:
+def clear_one(client: LeaseClient, mark: MarkInfo, options: argparse.Namespace) -> int:
     """The output is like that for a lease, because scripts clear a job's `min_hold` whichever of the two it is."""
     description = (
         f"mark on {format_shell_name(mark.path)} in namespace {mark.namespace!r} "
@@ -40,7 +40,7 @@ def clear_one(client: Client, mark: MarkInfo, options: argparse.Namespace) -> in
     return exit_codes.OK
 
 
-def clear_all(client: Client, options: argparse.Namespace) -> int:
+def clear_all(client: LeaseClient, options: argparse.Namespace) -> int:
     inspector, namespace, path = Inspector(client), client.namespace, get_path(options)
     scope = f"{'on or below' if options.below else 'on'} {format_shell_name(path)} in namespace {namespace!r}"
     try:

@@ -5,7 +5,7 @@ import datetime as dt
 from typing import Any
 
 from ...client.shared.lease import ends_by_max_hold
-from ...client.sync.client import Lease
+from ...client.sync.lease import Lease
 from .. import exit_codes
 from ..names import PATH_HELP, add_name_argument
 from ..options import add_json, get_command_name

@@ -11,7 +11,7 @@ from typing import Final
 
 from ...client.access import KeyRight, KeyRule
 from ...client.shared.credentials import load_credentials
-from ...client.sync.client import Client
+from ...client.sync.lease_client import LeaseClient
 from ...core.errors import BadRequest, LessorError
 from ...core.text import join_path
 from ...core.wire.access import Right
@@ -337,7 +337,7 @@ def _update_rule(options: argparse.Namespace, changed_label: str, unchanged_labe
     return exit_codes.OK
 
 
-def _fetch_rules(client: Client) -> dict[str, KeyRule] | None:
+def _fetch_rules(client: LeaseClient) -> dict[str, KeyRule] | None:
     """Return the rules by name, or None on failure: the update has succeeded, and the lookup only serves a warning."""
     with suppress(LessorError):
         return {rule.name: rule for rule in client.keys()}  # noqa: SIM118 - not a dict
@@ -349,7 +349,7 @@ def _suggest_name(name: str, rules: dict[str, KeyRule]) -> str:
     return f" (did you mean {matches[0]!r}?)" if matches else ""
 
 
-def _describe_missing_key(client: Client, options: argparse.Namespace) -> str:
+def _describe_missing_key(client: LeaseClient, options: argparse.Namespace) -> str:
     """Return a warning if NAME has no public key, so that no client can use its rights. Otherwise return ""."""
     name, rules = options.name, _fetch_rules(client) or {}
     if name not in rules or rules[name].keys:
@@ -360,7 +360,7 @@ def _describe_missing_key(client: Client, options: argparse.Namespace) -> str:
     )
 
 
-def _explain_no_match(client: Client, options: argparse.Namespace) -> str:
+def _explain_no_match(client: LeaseClient, options: argparse.Namespace) -> str:
     """Return the rest of the warning that nothing was revoked."""
     name, rules = options.name, _fetch_rules(client)
     if rules is None:

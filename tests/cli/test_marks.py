@@ -14,6 +14,7 @@ from lessor.cli import exit_codes, output, polling
 from lessor.cli.commands.lock import schedule
 from lessor.cli.commands.top import poller
 from lessor.client.sync.inspector import Inspector
+from lessor.client.sync.lease_client import LeaseClient
 from lessor.client.sync.recipes import markers
 from lessor.core import limits
 from lessor.transport.local.directory import LocalDirectory
@@ -218,7 +219,7 @@ def test_a_command_that_max_hold_stops_has_lost_its_lease(service: str, client: 
 @pytest.mark.slow
 @pytest.mark.parametrize(("timeout", "code"), [("0", 121), ("10m", 0)])
 def test_every_outwaits_an_outage_only_with_a_timeout(cli: Run, monkeypatch, timeout, code) -> None:
-    monkeypatch.setattr(lessor.Client, "describe", Mock(side_effect=lessor.Unavailable("down", indefinite=False)))
+    monkeypatch.setattr(LeaseClient, "describe", Mock(side_effect=lessor.Unavailable("down", indefinite=False)))
     assert cli("lock", "report", "--every", "365d", "--ttl", "600", "--timeout", timeout, "--", "true").code == code
 
 

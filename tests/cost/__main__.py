@@ -1,4 +1,4 @@
-"""Counts the calls of lessor's own functions for one acquire and release, and the modules that a first lock imports.
+"""Counts the calls of lessor's own functions for one acquire and release, and the modules imported at startup.
 
 The counts repeat exactly. They leave out libraries, C code and system calls, so they complement a benchmark.
 """
@@ -11,13 +11,14 @@ import traceback
 from pathlib import Path
 
 from . import budget
+from .startup import measure_startup
 from .workload import measure
 
 PYTHON = (3, 11)
 """Counts depend on the version: from 3.12, a comprehension is not a call."""
 
 ADVICE = f"""
-A count has risen by more than {budget.TOLERANCE:.0%}. To find the new calls, compare the output of
+A count has risen by more than {budget.TOLERANCE:.0%}. To find the new calls or imports, compare the output of
 `make cost ARGS=--functions` before and after your change. If they are worth their cost, run `make cost ARGS=--update`
 and say why in the commit message: slowdowns this small vanish in a benchmark's noise, but they add up."""
 
@@ -42,7 +43,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory(
         prefix="lessor-cost-", dir="/dev/shm" if Path("/dev/shm").is_dir() else None
     ) as data:
-        costs = measure(Path(data))
+        costs = measure_startup(Path(data)) | measure(Path(data))
     for name, parts in costs.items():
         if options.functions is not None and options.functions in name:
             rows = sorted(parts.items(), key=lambda row: (-row[1], row[0]))

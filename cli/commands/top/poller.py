@@ -10,8 +10,8 @@ from ....client.errors import ClusterTooOld, NotAllowed, ServiceBusy, Unavailabl
 from ....client.operations import UNREACHABLE_REVISION
 from ....client.ops.status import ClusterStatus, query_status
 from ....client.overview import LIST_LENGTH_MAX, Overview
-from ....client.sync.client import Client
 from ....client.sync.inspector import Inspector
+from ....client.sync.lease_client import LeaseClient
 from ....core.bookkeeping import Listing
 from ....core.wire.inspection import ReadTimeline, Scope
 from ....core.wire.reasons import format_cause, format_reason
@@ -58,7 +58,7 @@ class PollResult:
 class ClusterPoller:
     """Polls a cluster, keeping the overview and the event cursor between polls."""
 
-    def __init__(self, client: Client, endpoints: Sequence[str]) -> None:
+    def __init__(self, client: LeaseClient, endpoints: Sequence[str]) -> None:
         self._client = client
         self._endpoints = endpoints
         self._overview: Overview | None = None

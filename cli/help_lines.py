@@ -1,0 +1,42 @@
+# Generated from cli/commands/ by tools/make_help_lines.py. Do not edit; run `make format`.
+"""The one-line help of each command, so that `lessor --help` need not import any of them."""
+
+from typing import Final
+
+HELP_LINES: Final = {
+    "serve": "run one node of a cluster",
+    "local": "run or stop the node of a local:DIR endpoint",
+    "init": "initialize a new cluster",
+    "demo": "see it work on this machine",
+    "lock": "run a command while holding a lease",
+    "hold": "hold a lease until Ctrl-C",
+    "ls": "list leases",
+    "show": "show the holders and waiters of a name",
+    "break": "revoke another client's lease",
+    "watch": "print events as they happen",
+    "status": "show node status and the current leader",
+    "leader": "transfer leadership to another node",
+    "member": "list, add, remove, replace or move nodes",
+    "top": "show a live view of holders and waiters",
+    "doctor": "diagnose a cluster and suggest fixes",
+    "ping": "check that a node responds",
+    "web": "serve a dashboard and an HTTP API",
+    "sessions": "list client sessions",
+    "keys": "generate keys and manage client rights",
+    "namespaces": "list namespaces",
+    "namespace": "create, alter, describe or drop a namespace",
+    "semaphores": "list semaphores",
+    "semaphore": "create, update, resize, show or delete a semaphore",
+    "pin": "keep leases on a name from expiring",
+    "unpin": "remove a pin",
+    "pins": "list pins",
+    "register": "read and write fenced registers",
+    "backup": "save the state of a cluster to a file",
+    "restore": "restore a server or a cluster from a backup",
+    "config": "inspect the configuration",
+    "completion": "print a shell completion script",
+    "manual": "print or install manual pages",
+    "bench": "measure throughput and latency",
+    "sim": "run the deterministic simulator (needs a source checkout)",
+    "chaos": "test a cluster under faults",
+}
