@@ -1,16 +1,15 @@
 """`lessor local`: run or stop the node behind a `local:DIR` endpoint."""
 
 import argparse
-import sys
 from pathlib import Path
 
 from ...transport.local.directory import LocalDirectory
 from ...transport.local.endpoint import PREFIX, pin_directory
 from .. import exit_codes
-from ..errors import guard_server_import
 from ..options import add_group, duration
 from ..parser import Commands, Parser
 from . import serve
+from .serve_imports import importing_node
 
 SUMMARY = "Run or stop the node that serves the endpoint local:DIR. Clients start it when they need it."
 SERVE_SUMMARY = """
@@ -72,9 +71,7 @@ def _parse_directory(text: str) -> LocalDirectory:
 
 
 def run_serve(options: argparse.Namespace) -> int:
-    for package in ("numpy", "pandas"):  # sqlite-utils would import them, which takes longer than the rest of the start
-        sys.modules.setdefault(package, None)  # type: ignore[arg-type]
-    with guard_server_import("lessor local serve"):
+    with importing_node("lessor local serve"):
         from ...actors.local import NODE_ID, LocalHost
     directory = _parse_directory(options.dir)
     with directory.explain_errors():

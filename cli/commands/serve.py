@@ -19,13 +19,14 @@ from ...transport.security.keys import redact
 from ...transport.security.secret import find_node_keys
 from .. import exit_codes
 from ..allocator import HeapTrimmer, use_single_arena
-from ..errors import MissingExtra, guard_server_import
+from ..errors import MissingExtra
 from ..health_file import HealthFile
 from ..log import CommandLog, add_log_format
 from ..options import Choice, host, port, positive_int
 from ..parser import Commands, Parser
 from ..streams import drain_output, non_blocking_output
 from . import serve_single
+from .serve_imports import importing_node
 from .serve_signals import StopSignal
 
 if TYPE_CHECKING:
@@ -221,7 +222,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
         command_log.report("a node requires assertions to be enabled; run Python without -O or PYTHONOPTIMIZE")
         return exit_codes.USAGE
     gc.set_threshold(*GC_THRESHOLDS)  # early, since importing and loading the state allocate a lot and free little
-    with guard_server_import("lessor serve"):
+    with importing_node("lessor serve"):
         from ...actors.node import NodeConfig
         from ...actors.service import run_service
         from ...core.state.restore import safe_counter_start
