@@ -4,6 +4,7 @@ Nothing here affects the process as a whole. Signals, limits and the response to
 """
 
 import logging
+import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -49,6 +50,15 @@ def run_service(
         is_supervised: whether the node can count on being restarted after `on_fatal`.
     """
     node: Node | None = None
+    addresses: AddressWatch | None = None
+    listener: socket.socket | None = None
+
+    def on_bound(hosts: list[str]) -> None:
+        nonlocal addresses, listener
+        addresses = AddressWatch(config, hosts, is_supervised=is_supervised)
+        addresses.check_at_startup()
+        if http_address is not None:
+            listener = stack.enter_context(listen(*http_address, "choose another --http-port or --http-host"))
 
     def on_hang(role: str, error: BaseException) -> None:
         on_fatal(role, error)
@@ -57,14 +67,12 @@ def run_service(
 
     with ExitStack() as stack:
         watchdog = stack.enter_context(Watchdog(config.node, Notifier(notify_socket), on_hang))
-        node = stack.enter_context(_open_node(config, on_fatal))
-        addresses = AddressWatch(config, [address for address, _ in node.addresses], is_supervised=is_supervised)
-        addresses.check_at_startup()
+        node = stack.enter_context(_open_node(config, on_fatal, on_bound))
+        assert addresses is not None
         monitor = Monitor(node)
         watchdog.watch(monitor, addresses)
         http_url = ""
-        if http_address is not None:
-            listener = listen(*http_address, "choose another --http-port or --http-host")
+        if listener is not None:
             http_url = stack.enter_context(monitor.serve(listener)).url
             log.info("serving metrics at %s/metrics", http_url)
         node.start()
@@ -73,9 +81,11 @@ def run_service(
         watchdog.notify_stopping()
 
 
-def _open_node(config: NodeConfig, on_fatal: Callable[[str, BaseException], None]) -> Node:
+def _open_node(
+    config: NodeConfig, on_fatal: Callable[[str, BaseException], None], on_bound: Callable[[list[str]], None]
+) -> Node:
     try:
-        return Node(config, on_fatal)
+        return Node(config, on_fatal, on_bound)
     except AddressInUse:  # ZeroMQ reports an unknown host name like any other failure to bind
         if reason := describe_unresolved_hosts([config.listen_endpoint]):
             raise AddressInUse(f"{reason}; set --bind to the address to listen on") from None

@@ -23,7 +23,7 @@ from sqlite_utils.migrations import Migrations
 
 from ..core.errors import Corrupt, ForeignDatabase, LessorError
 from ..core.wire.codec import INT_MAX, dumps
-from .failures import corruption_error, data_loss_error
+from .failures import ANOTHER_DIRECTORY, corruption_error, data_loss_error
 
 PAGE_BYTES: Final = 4096
 """The page size of every SQLite file. A commit adds at least one page to the write-ahead log for each table it changes.
@@ -187,7 +187,7 @@ class Database(ABC):
     driver_errors: ClassVar[tuple[type[Exception], ...]]
     """The exception types that are translated into lessor errors."""
 
-    wrong_owner_hint: ClassVar[str] = "point --data at another directory"
+    wrong_owner_hint: ClassVar[str] = f"correct --node-id or --cluster-name, or {ANOTHER_DIRECTORY}"
     """Advice for the operator if the database belongs to another node."""
 
     upgraded: bool

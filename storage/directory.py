@@ -10,33 +10,45 @@ import json
 import logging
 import os
 import secrets
+import shutil
+import tempfile
 import threading
 import weakref
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
 import sqlite_utils
 
-from ..core.errors import ForeignDatabase
+from ..core.errors import Corrupt, ForeignDatabase
 from ..core.state.machine import StateMachine
 from ..core.wire.codec import INT_MAX
 from ..platforms.file_locks import try_lock
 from ..platforms.fsync import sync_directory
 from ..platforms.posix import register_at_fork
 from .database import Owner, Store, Table, append_checksum, checksum, define_schema
-from .failures import DirectoryInUse, StorageFailed, UnfinishedRestore, data_loss_error, translate_os_error
+from .failures import (
+    ANOTHER_DIRECTORY,
+    DirectoryInUse,
+    StorageFailed,
+    UnfinishedRestore,
+    advise_replacing_first,
+    data_loss_error,
+    replacement_advice,
+    translate_os_error,
+)
 from .file_modes import get_file_mode
 from .journal import Journal
 from .key_value import KeyValueBackend
+from .lease_schema import SCHEMA as LEASE_SCHEMA
 from .lease_tables import LeaseTables
 from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
 from .store_files import COMMITS_FILE, describe_store_mismatch
 from .store_spec import CustomStore, StoreSpec, resolve_store
-from .write_ahead_log import has_stale_log, wal_path
+from .write_ahead_log import has_stale_log, is_unopened, wal_path
 
 JOINED, CHANGED = "[]", "{}"
 """Sentinels that replace the member list if the node joined a running cluster or the membership has changed.
@@ -54,6 +66,9 @@ REFUSAL_FILE: Final = "refused"
 
 RESTORE_PREFIX: Final = ".restore-"
 """Starts the names of the subdirectories that `replacement.py` works in."""
+
+PREVIOUS_PREFIX: Final = "before-restore-"
+"""Starts the names of the subdirectories that keep what a restore has replaced."""
 
 log = logging.getLogger(__name__)
 
@@ -87,6 +102,7 @@ class DataDirectory:
         joins: bool = False,
         store: StoreSpec | None = None,
         first_state: Callable[[int], StateMachine] | None = None,
+        before_creating: Callable[[], None] = lambda: None,
     ) -> None:
         """Open the directory, creating it if necessary.
 
@@ -98,6 +114,7 @@ class DataDirectory:
                 factory of a key-value store.
             first_state: given the incarnation, returns the lease state that a new directory starts with instead of an
                 empty one. All founders must get the same state.
+            before_creating: called once if the directory has no state yet. If it raises, none is created.
 
         Raises:
             BadRequest: `store` is invalid or cannot be loaded.
@@ -128,12 +145,17 @@ class DataDirectory:
             cleanup.callback(self._release_lock)
             check_for_unfinished_restore(self.path)  # one may have held the lock until now
             check_for_stale_logs(self.path)
+            self._verify_restored_members()
             self._store = cleanup.enter_context(closing(self._open_store(resolved_store)))
+            if is_empty := not (self._node_db.exists() or self._store.is_initialized()):
+                before_creating()
             self._database = cleanup.enter_context(closing(self._open_node_db()))
             self._owner = self._load_or_create_owner()
             self._verify_members()
             self._roster = self._read_roster()
             if not self._roster:
+                if not is_empty:
+                    before_creating()
                 self._create_databases(first_state)
             self.open_journal().close()  # opening a database verifies it
             self.open_lease_tables().close()
@@ -146,9 +168,16 @@ class DataDirectory:
         """
         for pattern in ("*/node.db", "*/node*/node.db"):
             for node_db in sorted(self.path.glob(pattern)):
+                if node_db.parent.name.startswith(PREVIOUS_PREFIX):
+                    raise ForeignDatabase(
+                        f"{self.path} has no state, and {node_db.parent} contains a node's files from before a "
+                        "restore. Do not start on them, because tokens would go backwards; "
+                        + replacement_advice(self.identity.node)
+                    )
                 raise ForeignDatabase(
                     f"{self.path} has no state, but {node_db.parent} contains a node's files; point --data at that "
-                    f"directory, or move its files up into {self.path}. If they are not needed, move them elsewhere"
+                    f"directory, or move its files up into {self.path}. If they are not needed, or the node has run on "
+                    "other files since they were made, move them elsewhere instead, and start it with --join"
                 )
 
     def _open_store(self, store: PostgresqlUrl | CustomStore | None) -> Store:
@@ -161,7 +190,7 @@ class DataDirectory:
         if sqlite_store.is_initialized():
             raise ForeignDatabase(
                 f"{self.path} already contains a journal, which cannot be moved to --store; start the node without "
-                "--store, or replace it with a node that has an empty directory (docs/operations/members.md)"
+                "--store, or replace it with a node that has an empty directory and --join (docs/operations/members.md)"
             )
         if isinstance(store, CustomStore):
             return KeyValueBackend(store, self.path, self.identity.node)
@@ -192,7 +221,8 @@ class DataDirectory:
             if stored_owner.node != owner.node or self._read_cluster()[0] != JOINED:
                 raise
             raise ForeignDatabase(
-                f"{error}. If the node has never been initialized or admitted, deleting {self.path} is enough"
+                f"{error}. If the node has never been initialized or admitted, deleting {self.path} is enough, "
+                "as long as it starts with --join"
             ) from None
         return owner
 
@@ -214,6 +244,8 @@ class DataDirectory:
         Initialization is complete only once the node is in its own roster. Until then it has promised nothing, so files
         left over from an interrupted attempt are safe to delete.
         """
+        if self._is_joining:  # even if the interrupted attempt was not; this is saved with the roster
+            self._stored_members = JOINED
         Journal.create(self._store, self._owner)
         LeaseTables.create(self._store, self._owner)
         if first_state is not None and not self.joined:  # a node that joins copies its state
@@ -245,9 +277,45 @@ class DataDirectory:
             growth = f". To add nodes, first run `lessor member update {node} ENDPOINT`" if stored == [node] else ""
             raise ForeignDatabase(
                 f"{self._node_db} belongs to a cluster of nodes {_format_nodes(stored)}, but the configured nodes are "
-                f"{_format_nodes(configured)}; start the node with its original members, or point --data at another "
-                f"directory{growth}"
+                f"{_format_nodes(configured)}; start the node with its original members, or "
+                f"{ANOTHER_DIRECTORY}{growth}"
             )
+
+    def _verify_restored_members(self) -> None:
+        """Refuse the first start of restored files with other members than theirs.
+
+        A single server's files would otherwise lead alone, beside the cluster that the node is configured for (P3).
+        On later starts, the two lists may differ because of `lessor member`.
+        """
+        try:
+            restored, configured = self._read_restored_members(), sorted(self.identity.members)
+        except OSError as error:
+            raise translate_os_error(error, self.path) from error
+        if restored and restored != configured:
+            raise ForeignDatabase(
+                f"{self.path} was restored for nodes {_format_nodes(restored)}, but the configured nodes are "
+                f"{_format_nodes(configured)}. {advise_replacing_first(self.identity.node)}. Otherwise, stop all nodes "
+                "of the old cluster for good. Then start with the --cluster of the restore, or restore again for the "
+                "configured nodes (docs/operations/backup.md)"
+            )
+
+    def _read_restored_members(self) -> list[int]:
+        """Return the members of unused restored files, or []. This reads a copy, so that they remain unused."""
+        original = self.path / "leases.db"
+        if not (original.is_file() and os.access(original, os.R_OK) and is_unopened(original)):
+            return []
+        # Damage is reported when the original is opened.
+        with (
+            tempfile.TemporaryDirectory(prefix=".check-", dir=self.path) as scratch,
+            suppress(Corrupt, ForeignDatabase),
+        ):
+            copy = shutil.copyfile(original, Path(scratch, original.name))
+            with closing(SqliteDatabase(copy, LEASE_SCHEMA, self.identity.node)) as database:
+                owner = database.read_owner()
+            if owner is not None:
+                with LeaseTables(SqliteStore(copy.parent), owner) as tables:
+                    return tables.read_member_ids()
+        return []
 
     @property
     def roster(self) -> Mapping[int, int]:

@@ -98,10 +98,24 @@ _ACCESS_CODES: Final = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_PERM, sqlite3.SQ
 _ACCESS_ERRNOS: Final = (errno.EACCES, errno.EPERM, errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
 
 
+ANOTHER_DIRECTORY: Final = (
+    "point --data at another directory (on an empty one, a node that has run before needs --join, or it could grant "
+    "locks that are already held)"
+)
+
+
+def advise_replacing_first(node: int | None) -> str:
+    """Return the advice for someone who may be restoring one member of a cluster that still works."""
+    return (
+        "If `lessor status` shows a leader among the other nodes, do not restore: start this node with --join on an "
+        f"empty directory, and run `lessor member replace {node or 'ID'}`, which loses nothing"
+    )
+
+
 def replacement_advice(node: int) -> str:
     """Return instructions for replacing a node that has lost its promises."""
     steps = f"start it with --join, then run `lessor member replace {node}`"
-    alone = "if it is the only node, restore a backup instead"
+    alone = "if it is the only node, or no majority has its data, restore a backup instead"
     return f"replace node {node} using an empty directory (docs/operations/members.md): {steps} ({alone})"
 
 
@@ -145,7 +159,7 @@ def translate_sqlite_error(error: BaseException, path: Path, node: int, action: 
 def translate_os_error(error: OSError, path: Path) -> StorageFailed:
     """Convert an error raised while accessing the data directory into `StorageFailed`."""
     cause = f"cannot use the data directory {path}: {describe_os_error(error)}"
-    alternative = "or point --data at another directory"
+    alternative = f"or {ANOTHER_DIRECTORY}"
     if error.errno in _ACCESS_ERRNOS:
         return _build_error(StorageForbidden, cause, f"grant the node's user read and write access, {alternative}")
     return _build_error(StorageFailed, cause, f"{_exhaustion_remedy(error, path)}, {alternative}")

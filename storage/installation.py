@@ -1,6 +1,7 @@
 """Checks that restored files suit a node's data directory, and puts them there."""
 
 import os
+import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -9,15 +10,16 @@ from typing import Final, NamedTuple
 from ..core.errors import LessorError
 from ..core.state.machine import StateMachine
 from ..platforms.users import acting_as
-from .directory import DATABASE_FILES, RESTORE_PREFIX
+from .directory import DATABASE_FILES, PREVIOUS_PREFIX, RESTORE_PREFIX
+from .failures import advise_replacing_first
 from .new_cluster import create_directories
 from .parts import Part, check_part, find_occupant, list_members
-from .replacement import PREVIOUS_PREFIX, Replacement
+from .replacement import Replacement
 from .stopped_node import StoppedNode
 
 _USE_PARTS: Final = (
-    "Restoring a backup on each node would make separate clusters. Run `lessor restore --into` once, and install each "
-    "part with `lessor restore PART --data DIR`"
+    "Otherwise, stop every node, run `lessor restore --into` once, and install all of its parts with `lessor restore "
+    "PART --data DIR`; restoring a backup on each node would make separate clusters"
 )
 
 
@@ -32,6 +34,8 @@ class Target(NamedTuple):
     node_id: int | None
     cluster: Mapping[int, str] | None
     cluster_name: str | None
+    may_rename: bool = False
+    """Whether the name was given for this restore. A server's own variables say nothing about the choice of backup."""
 
 
 class Installed(NamedTuple):
@@ -42,7 +46,10 @@ class Installed(NamedTuple):
 def install_backup(target: Target, state: StateMachine, source: str, cluster: str, nodes: list[int]) -> Installed:
     """Make a single server start from `state`. `cluster` and `nodes` describe where the backup was taken."""
     if target.cluster and len(target.cluster) > 1:
-        raise WrongDirectory(f"--cluster has several nodes, but a backup and --data make one server. {_USE_PARTS}")
+        raise WrongDirectory(
+            f"--cluster has several nodes, but a backup and --data make one server. "
+            f"{advise_replacing_first(target.node_id)}. {_USE_PARTS}"
+        )
     with _prepare(target.data, source) as replacement:
         staging = replacement.staging
         occupant = find_occupant(target.data, staging)
@@ -50,12 +57,18 @@ def install_backup(target: Target, state: StateMachine, source: str, cluster: st
         # A server without --cluster is node 1. So even if all its states are damaged, a cluster cannot become two.
         if not target.cluster and (len(nodes) > 1 or node_id != 1 or len(list_members(target.data, staging)) > 1):
             subject = "the backup is from" if len(nodes) > 1 else f"{target.data} is for node {node_id} of"
+            advice = advise_replacing_first(node_id if target.node_id or occupant else None)
             raise WrongDirectory(
-                f"{subject} a cluster. {_USE_PARTS}. To replace the whole cluster with one server, add --cluster "
-                "1=tcp://HOST:PORT"
+                f"{subject} a cluster. {advice}. {_USE_PARTS}. To replace the whole cluster with one server, stop "
+                "every node for good, and add --cluster 1=tcp://HOST:PORT"
             )
         members = target.cluster or {1: ""}
         name = target.cluster_name or (occupant.owner.cluster if occupant else cluster)
+        if name != cluster and not target.may_rename:
+            raise WrongDirectory(
+                f"{source} is a backup of cluster {cluster!r}, but {target.data} is for {name!r}; nothing was "
+                f"restored. Use a backup of {name!r}. If this is the right one, add --cluster-name {shlex.quote(name)}"
+            )
         (part,) = create_directories(staging, staging / "building", name, members, state).values()
         for file in DATABASE_FILES:
             (part / file).rename(staging / file)
@@ -74,7 +87,8 @@ def install_part(target: Target, part: Part, source: str) -> Installed:
         if any(other and other.has_run and other.owner == node.owner for other in occupants):
             raise WrongDirectory(
                 f"a node has already run on this part in {target.data}, and would forget what it has granted since. "
-                "To restore again, make new parts for all nodes with `lessor restore --into`"
+                f"{advise_replacing_first(node.owner.node)}. Otherwise, stop every node, and make new parts for all "
+                "of them with `lessor restore --into`"
             )
         if (current := occupants[0]) and not target.node_id and current.owner.node != node.owner.node:
             raise WrongDirectory(

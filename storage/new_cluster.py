@@ -31,7 +31,7 @@ def create_directories(
     paths = {node: target / f"node{node}" for node in node_ids}
     for path in paths.values():
         if path.exists() or path.is_symlink():
-            raise BadRequest(f"{path} already exists; remove it or choose another directory with --into")
+            raise BadRequest(f"{path} already exists; choose another directory with --into")
     with ExitStack() as stack:
         directories = {
             node: stack.enter_context(DataDirectory(staging / path.name, Identity(cluster, node, node_ids), joins=True))

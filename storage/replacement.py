@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from ..platforms.fsync import sync_directory, sync_file
-from .directory import DATABASE_FILES, REFUSAL_FILE, RESTORE_PREFIX, take_lock
+from .directory import DATABASE_FILES, PREVIOUS_PREFIX, REFUSAL_FILE, RESTORE_PREFIX, take_lock
 from .file_modes import get_file_mode
 from .store_files import COMMITS_FILE, NAME_FILE, STORE_DIRECTORY
 
@@ -29,8 +29,6 @@ NODE_FILES: Final = (
     *(REFUSAL_FILE, COMMITS_FILE, NAME_FILE, STORE_DIRECTORY),
 )
 """Everything that belongs to one incarnation of a node, starting with `node.db`."""
-
-PREVIOUS_PREFIX: Final = "before-restore-"
 
 
 class Replacement:

@@ -1,4 +1,4 @@
-# Mounts the volume of the stopped server of single.yaml, so that a backup can be copied into it.
+# Mounts the volume of a stopped server or node, so that a backup can be copied into it.
 # See docs/operations/backup.md#restore.
 apiVersion: v1
 kind: Pod

@@ -150,6 +150,7 @@ def test_startup_errors_name_arguments_rather_than_flags(members: Members) -> No
         members.start(2, http_port=int(node.http_url.rpartition(":")[2]))
     with pytest.raises(lessor.AddressInUse, match="cannot be resolved; set bind= to"):
         members.start(2, bind=UNKNOWN_HOST)
+    members.start(2).stop()  # a failed first start does not tie the directory to a cluster
     with pytest.raises(lessor.ForeignDatabase, match="point data= at another directory"):
         members.start(2, cluster_name="other")
     assert members.start(2).running, "the failed attempts have released the directory and the ports"

@@ -46,7 +46,7 @@ def test_a_node_whose_directory_was_restored_from_an_older_copy_stops_with_the_r
 
     reason = cluster.startup_error(follower)
     assert f"{cluster.data(follower)} was restored from an older copy" in reason
-    assert "Start it on the most recent copy" in reason
+    assert "Start it on the files that it last ran on" in reason
     wait_ports_released(cluster.endpoints[follower])
     with pytest.raises(ForeignDatabase, match="was restored from an older copy"):
         cluster.start(follower)  # as a supervisor would

@@ -89,9 +89,13 @@ def test_damaged_files_can_be_replaced(run, garbage):
 
 
 @pytest.mark.slow
-def test_a_server_keeps_its_name(run):
+def test_a_server_takes_another_clusters_backup_only_when_told_to(run, refusal, monkeypatch):
     DataDirectory("empty", identity := Identity("shop", 1, (1,))).close()
-    assert run("restore", "backup", "--data", "empty", *ONE[2:]).code == 0
+    arguments = "backup", "--data", "empty", *ONE[2:]
+    assert "add --cluster-name shop" in refusal(*arguments)
+    monkeypatch.setenv("LESSOR_CLUSTER_NAME", "shop")  # as in the server's container
+    assert "a backup of cluster 'lessor'" in refusal(*arguments)
+    assert "cluster 'shop', from a backup of 'lessor'" in run("restore", *arguments, "--cluster-name", "shop").out
     with DataDirectory("empty", identity) as directory:
         assert directory.joined
 

@@ -27,7 +27,7 @@ CREATE_SECRET, APPLY, *WAIT = typed(f"kubectl apply -f {MANIFEST}").splitlines(k
 class Single(Deployment):
     lessor = "kubectl exec lessor-0 -- env LESSOR_REQUEST_TIMEOUT=60 LESSOR_SECRET=$LESSOR_SECRET lessor"
     backup = "lessor backup -"
-    restore = "deploy/kubernetes/restore.yaml"
+    restore = "kubectl apply -f deploy/kubernetes/restore.yaml"
 
     def __init__(self, cluster: Kubernetes, directory: Path) -> None:
         self.cluster, self._directory = cluster, directory

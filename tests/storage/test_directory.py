@@ -450,7 +450,7 @@ def test_only_a_joining_node_is_advised_to_delete_its_directory(tmp_path: Path, 
     with pytest.raises(ForeignDatabase) as renamed:
         DataDirectory(tmp_path, replace(ALICE, cluster="other"), joins=True)
     assert (f"never been initialized or admitted, deleting {tmp_path} is enough" in str(renamed.value)) == joins
-    with pytest.raises(ForeignDatabase, match=r"another directory$"):
+    with pytest.raises(ForeignDatabase, match=r"another directory \([^)]*\)$"):
         DataDirectory(tmp_path, replace(ALICE, node=2), joins=True)
 
 

@@ -33,12 +33,15 @@ SUMMARY: Final = "Restore a server or a cluster from a backup."
 NOTES: Final = """
 One server: stop it, restore the backup into its directory with --data, and start it again.
 
+One broken node of a cluster that still has a leader: do not restore. Use `lessor member replace`, which loses nothing.
+
 A cluster: stop every node. Run this command once with --cluster and --into, which makes a directory, or part, for each
 node. On each node, install its part with --data, and then start them all. Each run with a backup creates a different
 cluster, whose nodes ignore those from other runs. Never install a part again once its node has run.
 
 --data: everything is checked before anything is moved. The previous files are kept in a subdirectory. If the command is
-interrupted, run it again. Root acts as the directory's owner. Start a restored node without --store.
+interrupted, run it again. Root acts as the directory's owner. Start a restored node without --store. A backup
+of a cluster with another name requires --cluster-name on the command line.
 
 Semaphores, pins, registers, namespaces and the marks of once, rate_limit and scheduled jobs are restored. Sessions and
 leases are not, so clients have to start over. New fencing tokens are higher than any that the old cluster could have
@@ -191,7 +194,9 @@ def _restore_backup(options: argparse.Namespace, header: BackupHeader, snapshot:
         options.parser.error(_explain_longest_lease(state))
     now_ms = time.time_ns() // 1_000_000
     if now_ms < 1000 * header.made_at:
-        raise BadBackup(f"{source} is dated in the future; correct this machine's clock")
+        raise BadBackup(
+            f"{source} is dated in the future; correct this machine's clock, or if it is right, wait until that date"
+        )
     old_nodes = [voter.node for voter in state.header.members.voters]
     state = build_initial_state(state, 1 + secrets.randbelow(INT_MAX), now_ms, round(1000 * pause))
     clients = "" if pause else ", and stop all of its clients"
@@ -212,7 +217,8 @@ def _restore_backup(options: argparse.Namespace, header: BackupHeader, snapshot:
         print_json({"backup": asdict(header), **result, **state_to_json(state, pause)})
     else:
         taken_at = datetime.fromtimestamp(header.made_at, UTC).astimezone()
-        print(f"cluster {result['cluster']!r} as of {taken_at:%Y-%m-%d %H:%M:%S}, slot {header.slot}:")
+        origin = "" if header.cluster == result["cluster"] else f", from a backup of {header.cluster!r}"
+        print(f"cluster {result['cluster']!r}{origin} as of {taken_at:%Y-%m-%d %H:%M:%S}, slot {header.slot}:")
         print(*lines, sep="\n")
         print_state(state, pause)
 
@@ -234,6 +240,12 @@ def _restore_part(options: argparse.Namespace, part: "Part", source: str) -> Non
     if "longest-lease" in options.on_command_line:
         options.parser.error(f"{source} is not a backup file, and --longest-lease cannot be used with a part")
     result, lines = _describe(options, installed := install_part(_to_target(options), part, source))
+    if len(installed.node.members) > 1:
+        print_error(
+            "restore",
+            "start this node only once every node is stopped and has its part. To repair one node of a working "
+            "cluster, use `lessor member replace` instead",
+        )
     cluster_id = installed.node.state.header.cluster
     if options.json:
         print_json(result | {"cluster_id": cluster_id})
@@ -249,7 +261,9 @@ def _to_target(options: argparse.Namespace) -> "Target":
         node_id = None if options.node_id is None else positive_int(options.node_id)
     except argparse.ArgumentTypeError as error:
         parser.error(f"--node-id: {error}")
-    return Target(options.data, node_id, options.cluster, options.cluster_name)
+    return Target(
+        options.data, node_id, options.cluster, options.cluster_name, "cluster-name" in options.on_command_line
+    )
 
 
 def _describe(options: argparse.Namespace, installed: "Installed") -> tuple[dict[str, Any], list[str]]:
