@@ -12,7 +12,7 @@ from ...transport import sockets
 from ...transport.packets import decode_packet, encode_packet
 from ..errors import NotAllowed, Unavailable
 from ..sansio.cluster import UNKNOWN_KIND
-from ..sync.client import Client
+from ..sync.lease_client import LeaseClient
 from .status import dial_node, query_status
 
 RETRY_MS: Final = 500
@@ -25,7 +25,7 @@ SOURCES_MAX: Final = 5
 """Maximum number of nodes to try, in case one stops responding mid-transfer."""
 
 
-def fetch_state(client: Client, endpoints: list[str], timeout: float) -> Generator[BackupChunk, None, None]:
+def fetch_state(client: LeaseClient, endpoints: list[str], timeout: float) -> Generator[BackupChunk, None, None]:
     """Yield the chunks of the leader's snapshot in order.
 
     The transfer may restart at offset 0 with a different slot. The caller must then discard all earlier chunks.
@@ -45,7 +45,7 @@ def fetch_state(client: Client, endpoints: list[str], timeout: float) -> Generat
             return
 
 
-def find_source(client: Client, endpoints: list[str], timeout: float) -> tuple[str, StatusResponse]:
+def find_source(client: LeaseClient, endpoints: list[str], timeout: float) -> tuple[str, StatusResponse]:
     """Return the endpoint and status of a leader that has applied every acknowledged request, or raise Unavailable."""
     for _ in range(LEADER_ATTEMPTS_MAX):
         before = query_status(endpoints, timeout)
