@@ -22,7 +22,15 @@ from ..normalization import normalize
 from ..sansio.protocol import Protocol
 from ..sansio.session import parse_session_ticket
 from .credentials import KeyFile, find_key, load_credentials
-from .settings import ENDPOINTS_HINT, ENDPOINTS_VARIABLE, Settings, find_endpoints, keep_only_path, resolve
+from .settings import (
+    ENDPOINTS_HINT,
+    ENDPOINTS_VARIABLE,
+    Settings,
+    find_endpoints,
+    keep_only_path,
+    resolve,
+    warn_about_variables,
+)
 
 
 class _ImplicitNamespace(str):
@@ -91,6 +99,7 @@ class ClientConfig:
         session: str | None = None,
         auto_ping: bool = True,
     ) -> None:
+        warn_about_variables()
         text = None if endpoints is None else join_endpoints(endpoints)
         self.follows_environment = namespace is IMPLICIT_NAMESPACE and not (text and split_url(text)[1])
         if namespace is IMPLICIT_NAMESPACE:

@@ -9,7 +9,15 @@ from typing import Any, Generic, Protocol, TypeVar
 from ..errors import BadRequest
 from .client import ClientConfig
 from .connection import BaseConnection
-from .settings import ENDPOINTS_HINT, ENDPOINTS_VARIABLE, WITHHELD_KEY, Settings, current_settings, resolve
+from .settings import (
+    ENDPOINTS_HINT,
+    ENDPOINTS_VARIABLE,
+    WITHHELD_KEY,
+    Settings,
+    current_settings,
+    resolve,
+    warn_about_variables,
+)
 from .task_leases import default_protocols
 
 
@@ -87,6 +95,7 @@ class ClientRef(Generic[C_co]):
             client = None
         if client is None:
             if settings.endpoints is None:
+                warn_about_variables()
                 raise BadRequest(f"no endpoints: set {ENDPOINTS_VARIABLE} or call lessor.configure(), {ENDPOINTS_HINT}")
             if self._sender_settings is not None:
                 _received_settings.add(settings)

@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 from ...core.endpoints import split_url
 from ...core.errors import BadRequest
 from ...core.value import frozen
+from ...core.variables import describe_unknown, find_unknown
 from ...core.wire.commands import DEFAULT_NAMESPACE
 from ...transport.local.endpoint import find_directory, pin_directory
 from ...transport.security.keys import is_key_text
@@ -68,6 +69,7 @@ _NO_SETTINGS: Final = Settings()
 _CONFIGURED: Final = "lessor.configure() or Django's LESSOR setting"
 
 _configured: Settings | None = None
+_reported_variables: set[str] = set()
 _test_clusters: list[tuple[str, str]] = []
 _implicit_clients: "weakref.WeakKeyDictionary[_Closable, str]" = weakref.WeakKeyDictionary()
 """The connections of clients that were given no namespace, and the one that each got."""
@@ -76,6 +78,22 @@ _implicit_clients: "weakref.WeakKeyDictionary[_Closable, str]" = weakref.WeakKey
 @lru_cache(16)  # warn once, not for every client
 def warn_about_url(problem: str) -> None:
     log.warning("%s", problem)
+
+
+def take_variable_warnings(*, only_misspelled: bool = True) -> list[str]:
+    """Return a warning for each unknown environment variable that this process has yet to report."""
+    found = {
+        name: nearest
+        for name, nearest in find_unknown(os.environ).items()
+        if name not in _reported_variables and (nearest or not only_misspelled)
+    }
+    _reported_variables.update(found)
+    return [describe_unknown(name, nearest) for name, nearest in found.items()]
+
+
+def warn_about_variables() -> None:
+    for warning in take_variable_warnings():
+        log.warning("%s", warning)
 
 
 @lru_cache(16)  # changing the working directory must not move the locks

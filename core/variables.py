@@ -1,0 +1,76 @@
+"""Finds the environment variables that look like lessor's but have no effect. It never reveals a value."""
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+PREFIX: Final = "LESSOR_"
+
+SETTINGS: Final = """
+    ACCESS_TOKEN ACCESS_TOKEN_FILE ALL BELOW BIND BYTES CLAIMS CLAIMS_MAX CLIENTS CLUSTER CLUSTER_NAME CONFIG
+    CONFLICT_EXIT_CODE COUNT COUNTERS DATA DEFAULT_TTL DEPTH DEV DIRECTORY ENDPOINTS EVERY EXHAUSTIVE FAULTS FOR FORCE
+    FROM_DATA GRACE HEALTH_FILE HISTORY HOLDER HTTP_HOST HTTP_PORT IDLE_TIMEOUT INTO JOBS JOIN JSON KEY KEYS KIND
+    LIMIT LOCAL LOCK_DELAY LOG_FORMAT LOG_LEVEL LONGEST_LEASE MAX_HOLD MIN_HOLD MUTANT NAMESPACE NODES NODE_ID ONCE
+    ORIGIN OVERWRITE PARENT PATH PATH_PREFIX PROCESSES PUBLIC QUIET READ REASON REPLACE REPORT REQUESTS
+    REQUEST_TIMEOUT RETIRE RIGHT SECONDS SECRET SECRET_FILE SECURE SEED SERVICE SESSIONS SESSION_DIR SESSION_GRACE SET
+    SHELLS SHRINK SINCE STORE STRICT STRICT_NAMESPACES TIMEOUT TO TOKEN TOKENS_ABOVE TRACE TTL TTL_MAX UNBLOCK UNDER
+    WEB WEB_PORT WORKERS WORLDS WRITE YES
+""".split()
+"""What lessor reads. The client cannot afford to build the commands' parser, so a test keeps this list equal to it."""
+
+_EXPECTED: Final = (
+    r"LOCK_(TOKEN|NAME|NAMESPACE)"  # from `lessor lock`
+    r"|IMAGE|PORTS|MORE_MEMBERS"  # for compose.yaml
+    r"|TEST_\w+|MUTANTS_EVERY|DAMAGES|HISTORIES|SLOW_SEEDS|(SHELLS|SWARM)_(SECONDS|SEED)"  # for lessor's own tests
+    r"|(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?)"  # from a Kubernetes Service
+    r"|(\w+_)?ENV_.+"  # from a Docker link
+)
+
+_MISTAKEN_PREFIXES: Final = ("LESOR", "LESSSOR", "LESSRO", "LESSER", "LEASOR")
+_FILLER: Final = r"_(DIR|DIRECTORY|PATH|FILE|NAME|ID|KEY|URL|ADDR|ADDRESS)$"
+"""A last word that users add, drop or replace when they guess a name."""
+
+
+def find_unknown(environment: Mapping[str, str]) -> dict[str, str]:
+    """Map each unknown name to the variable that it nearly matches, or to "" if there is none."""
+    unknown = {}
+    for name in sorted(environment):
+        prefix, separator, rest = name.strip().upper().partition("_")
+        if prefix + separator == PREFIX:
+            if name.removeprefix(PREFIX) not in SETTINGS and not _is_expected(rest, environment.get(name, "")):
+                unknown[name] = _find_nearest(rest)
+        elif prefix in _MISTAKEN_PREFIXES and rest in SETTINGS:
+            unknown[name] = PREFIX + rest
+    return unknown
+
+
+def describe_unknown(name: str, nearest: str) -> str:
+    shown = name if name.isidentifier() else ascii(name)
+    return f"ignoring the unknown environment variable {shown}" + (f"; did you mean {nearest}?" if nearest else "")
+
+
+def _is_expected(name: str, text: str) -> bool:
+    """Services and links also set NAME_PORT and NAME_NAME, which only their values tell from a user's guess."""
+    last_word = name.rpartition("_")[2]
+    is_link = (last_word == "PORT" and "://" in text) or (last_word == "NAME" and text.startswith("/"))
+    return is_link or re.fullmatch(_EXPECTED, name) is not None
+
+
+def _find_nearest(name: str) -> str:
+    stem = re.sub(_FILLER, "", name)
+    matches = [
+        *[known for known in (name, name.replace("_PATH", "_FILE"), stem) if known in SETTINGS],
+        *[known for known in SETTINGS if re.sub(_FILLER, "", known) == stem],
+        *[known for known in SETTINGS if sorted(known) == sorted(name)],  # JION is also one letter from JSON
+        *[known for known in SETTINGS if _is_typo(name, known) or _is_typo(stem, known)],
+    ]
+    return PREFIX + matches[0] if matches else ""
+
+
+def _is_typo(name: str, known: str) -> bool:
+    """Return whether the names are equal once at most one character is removed from each."""
+    return not _list_deletions(name).keys().isdisjoint(_list_deletions(known))
+
+
+def _list_deletions(name: str) -> dict[str, None]:
+    return {name[:index] + name[index + 1 :]: None for index in range(len(name) + 1)}
