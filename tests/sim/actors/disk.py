@@ -71,9 +71,9 @@ class WatchedTables(LeaseTables):
 class WatchedDirectory(DataDirectory):
     """A data directory with a watched journal and watched lease tables."""
 
-    def __init__(self, path: Path | str, identity: Identity, node: "ShellNode", *, joins: bool) -> None:
+    def __init__(self, path: Path | str, identity: Identity, node: "ShellNode", **options: Any) -> None:
         self.node = node
-        super().__init__(path, identity, joins=joins)
+        super().__init__(path, identity, **options)
 
     def open_journal(self) -> Journal:
         journal = WatchedJournal(self._store, self._owner)

@@ -584,12 +584,12 @@ class ShellWorld(World):
         return False
 
     def open_directory(
-        self, path: Path, identity: Identity, *, joins: bool = False, store: None = None, first_state: None = None
+        self, path: Path, identity: Identity, *, store: None = None, first_state: None = None, **options: Any
     ) -> DataDirectory:
         """Open the data directory of a node. These nodes have no other store, and their tokens start at 1."""
         assert store is None
         assert first_state is None
-        return WatchedDirectory(path, identity, self.running, joins=joins)
+        return WatchedDirectory(path, identity, self.running, **options)
 
     def violation_error(self, guarantee: str, detail: str) -> Violation:
         """Record the violation as well, because raising it inside an actor would only stop that node."""
