@@ -30,6 +30,9 @@ _MISTAKEN_PREFIXES: Final = ("LESOR", "LESSSOR", "LESSRO", "LESSER", "LEASOR")
 _FILLER: Final = r"_(DIR|DIRECTORY|PATH|FILE|NAME|ID|KEY|URL|ADDR|ADDRESS)$"
 """A last word that users add, drop or replace when they guess a name."""
 
+_SHORT_NAME_LENGTH: Final = 3
+"""In a name this short, other letters make another word: a script's own ENV or BIN does not mean DEV or BIND."""
+
 
 def find_unknown(environment: Mapping[str, str]) -> dict[str, str]:
     """Map each unknown name to the variable that it nearly matches, or to "" if there is none."""
@@ -45,6 +48,8 @@ def find_unknown(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def describe_unknown(name: str, nearest: str) -> str:
+    # A name ends at the first "=", so after `LESSOR_SECRET:c2VjcmV0=` it includes the secret.
+    name = re.sub(r"(\w[^\w-]).+", r"\1...", name, flags=re.DOTALL)
     shown = name if name.isidentifier() else ascii(name)
     return f"ignoring the unknown environment variable {shown}" + (f"; did you mean {nearest}?" if nearest else "")
 
@@ -69,6 +74,8 @@ def _find_nearest(name: str) -> str:
 
 def _is_typo(name: str, known: str) -> bool:
     """Return whether the names are equal once at most one character is removed from each."""
+    if len(name) <= _SHORT_NAME_LENGTH and set(name) != set(known):
+        return False
     return not _list_deletions(name).keys().isdisjoint(_list_deletions(known))
 
 

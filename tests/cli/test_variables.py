@@ -50,6 +50,11 @@ def test_the_list_has_exactly_the_variables_that_lessor_reads():
         ("lessor_namespace", "LESSOR_NAMESPACE"),
         ("LESOR_NAMESPACE", "LESSOR_NAMESPACE"),
         ("LESSOR_HTP_PORT", "LESSOR_HTTP_PORT"),
+        ("LESSOR_TLL", "LESSOR_TTL"),
+        ("LESSOR_BIN", ""),
+        ("LESSOR_ENV", ""),
+        ("LESSOR_TLS", ""),
+        ("LESSOR_JOB_NAME", ""),
         ("LESSOR_PORT", ""),
         ("LESSOR_URL", ""),
         ("LESSOR_ENABLED", ""),
@@ -72,6 +77,13 @@ def test_the_variables_of_our_own_files_and_of_other_programs_are_expected():
     paths = [path for pattern in patterns for path in ROOT.glob(pattern) if path.is_file() and path.suffix != ".pyc"]
     names = [name for path in paths for name in re.findall(r"\bLESSOR_\w+", path.read_text(encoding="latin-1"))]
     assert find_unknown(dict.fromkeys([*names, "LESSOPEN", "LESSON_PATH", "LESSOR", "DATA"], "1")) == {}
+
+
+@pytest.mark.parametrize("separator", [":", ": ", " ", "\t"])
+def test_a_value_that_has_become_part_of_the_name_is_not_shown(separator):
+    [found] = find_unknown({f"LESSOR_SECRET{separator}hunter2": ""}).items()
+    assert "hunter2" not in describe_unknown(*found)
+    assert "LESSOR_SECRET" in describe_unknown(*found)
 
 
 def test_a_name_cannot_control_the_terminal():
