@@ -70,6 +70,8 @@ RESTORE_PREFIX: Final = ".restore-"
 PREVIOUS_PREFIX: Final = "before-restore-"
 """Starts the names of the subdirectories that keep what a restore has replaced."""
 
+_CHECK_PREFIX: Final = ".lessor-check-"
+
 log = logging.getLogger(__name__)
 
 
@@ -304,9 +306,11 @@ class DataDirectory:
         original = self.path / "leases.db"
         if not (original.is_file() and os.access(original, os.R_OK) and is_unopened(original)):
             return []
+        for leftover in self.path.glob(f"{_CHECK_PREFIX}*"):  # of a start that was killed
+            shutil.rmtree(leftover, ignore_errors=True)
         # Damage is reported when the original is opened.
         with (
-            tempfile.TemporaryDirectory(prefix=".check-", dir=self.path) as scratch,
+            tempfile.TemporaryDirectory(prefix=_CHECK_PREFIX, dir=self.path) as scratch,
             suppress(Corrupt, ForeignDatabase),
         ):
             copy = shutil.copyfile(original, Path(scratch, original.name))

@@ -98,7 +98,8 @@ def install_part(target: Target, part: Part, source: str) -> Installed:
         if current and not target.cluster_name and current.owner.cluster != node.owner.cluster:
             raise WrongDirectory(
                 f"{source} is a part of cluster {node.owner.cluster!r}, but {target.data} belongs to "
-                f"{current.owner.cluster!r}; make the parts with that --cluster-name, or pass the new one here too"
+                f"{current.owner.cluster!r}. Check that it was made from the right backup. If so, make the parts with "
+                "that --cluster-name, or pass the new one here too"
             )
         return Installed(node, replacement.commit())
 

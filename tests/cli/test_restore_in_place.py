@@ -234,3 +234,16 @@ def test_root_leaves_no_files_of_its_own():
         for source in (["backup", *ONE[2:]], ["new/node1"]):
             assert (result := run_process("restore", *source, "--data", data)).code == 0, result.err
         assert {(path.stat().st_uid, path.stat().st_gid) for path in Path(data).rglob("*")} == {(10001, 10002)}
+
+
+@pytest.mark.parametrize("name", ["lessor", "production"])
+def test_making_parts_warns_about_the_backup_of_another_cluster(run, name):
+    result = run("restore", "backup", "--cluster", THREE, "--cluster-name", name, "--into", "parts", *ONE[2:])
+    assert (result.code, "wrong backup" in result.err) == (0, name != "lessor")
+
+
+def test_the_first_start_removes_the_copy_that_a_killed_one_has_left(run):
+    assert run("restore", "backup", *ONE).code == 0
+    shutil.copytree("new/node1", "data/.lessor-check-killed")
+    assert read_report("data") == b"saved"
+    assert list(Path("data").glob(".lessor-check-*")) == []

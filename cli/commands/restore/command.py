@@ -212,6 +212,12 @@ def _restore_backup(options: argparse.Namespace, header: BackupHeader, snapshot:
             parts = create_directories(options.into, staging.path, name, options.cluster, state)
         result = {"cluster": name, "directories": {str(node): str(part) for node, part in parts.items()}}
         lines = [f"  {part} for node {node} at {options.cluster[node]}" for node, part in parts.items()]
+        if name != header.cluster:  # a part does not record its origin, so its installation cannot check this
+            print_error(
+                "restore",
+                f"{source} is a backup of cluster {header.cluster!r}, not of {name!r}; if it is the wrong backup, do "
+                "not install these parts",
+            )
         print_error("restore", f"before starting the new nodes, shut down the old cluster permanently{clients}")
     if options.json:
         print_json({"backup": asdict(header), **result, **state_to_json(state, pause)})
