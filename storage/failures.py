@@ -67,7 +67,7 @@ def describe_problem(error: LessorError) -> str:
             return str(error)
 
 
-_DISK_FULL: Final = "the disk is full; free up space and restart the node"
+_DISK_FULL: Final = "the disk is full; free up space and restart the node. Never delete its files, not even a -wal file"
 _NO_ACCESS: Final = "grant the node's user read and write access to this file and its directory, then restart the node"
 _LOCKED: Final = "another program is using this file; stop it and restart the node"
 
@@ -87,8 +87,8 @@ _SQLITE_REMEDIES: Final = {
     sqlite3.SQLITE_NOMEM: "the machine is out of memory; free up or add memory and restart the node",
 }
 _EXHAUSTION_REMEDIES: Final[dict[int | None, str]] = {
-    errno.ENOSPC: "the disk is full; free up space",
-    errno.EDQUOT: "the node's user has exceeded its disk quota; free up space or raise the quota",
+    errno.ENOSPC: "the disk is full; free up space without deleting a node's files",
+    errno.EDQUOT: "the node's user has exceeded its disk quota; raise the quota, or delete files other than a node's",
     errno.EROFS: "the file system is read-only; check the kernel log, and mount it read-write",
     errno.EMFILE: "raise the open file limit (LimitNOFILE or `ulimit -Hn`)",
     errno.ENFILE: "the machine has too many open files; close some or raise fs.file-max",

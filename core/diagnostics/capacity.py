@@ -40,6 +40,10 @@ STATE_FULL_BYTES: Final = limits.STATE_BYTES_MAX - limits.BATCH_BYTES_MAX
 """A command that would exceed the size limit is rejected, so the state fills up just short of the limit. The margin is
 one batch, since no command is larger than that."""
 
+# A node that loses a write-ahead log, or starts on a copy made while it ran, forgets what it has granted (P3, P5).
+_FREE_SPACE: Final = "free some space outside the node's data directory, or enlarge the disk"
+_CHANGE_DISKS: Final = "To change disks, stop the node, move its whole data directory, and start it there"
+
 
 def diagnose_capacity(status: StatusResponse) -> list[Condition]:
     """Return the node's capacity conditions. Any counter missing from the status is assumed to be healthy."""
@@ -52,23 +56,24 @@ def _check_disk_space(status: StatusResponse) -> Iterator[Condition]:
     summary = f"the disk of node {node} has {format_size(free)} left"
     if free < DISK_FULL_BYTES:
         cause = f"{summary}; the node exits when the disk is full"
-        yield ConditionKind.DISK_FULL.create(node, cause, "free some space")
+        yield ConditionKind.DISK_FULL.create(node, cause, _FREE_SPACE)
     elif (inodes := status.counter("disk_free_inodes", INODES_MIN)) < INODES_MIN:
         cause = f"the disk of node {node} has {inodes} inodes left; the node needs free inodes to restart"
-        yield ConditionKind.DISK_FULL.create(node, cause, "delete files from that disk (see `df -i`)")
+        remedy = "delete files on that disk, but only outside the node's data directory (see `df -i`)"
+        yield ConditionKind.DISK_FULL.create(node, cause, remedy)
     elif free < DISK_LOW_BYTES:
         cause = f"{summary}; a snapshot can take {format_size(limits.SNAPSHOT_BYTES_MAX)}"
-        yield ConditionKind.DISK_LOW.create(node, cause, "free some space")
+        yield ConditionKind.DISK_LOW.create(node, cause, _FREE_SPACE)
 
 
 def _check_disk_speed(status: StatusResponse) -> Iterator[Condition]:
     node, commit_us = status.node, status.counter("journal_commit_us")
     cause = f"a write to the journal of node {node} takes {commit_us // 1_000}ms"
     if commit_us >= JOURNAL_STUCK_US:
-        remedy = "repair or replace the disk; the node cannot stay leader on a disk this slow"
+        remedy = f"repair or replace the disk, which is too slow for a leader. {_CHANGE_DISKS}"
         yield ConditionKind.DISK_TOO_SLOW.create(node, cause, remedy)
     elif commit_us >= JOURNAL_SLOW_US:
-        remedy = "put --data on a dedicated disk with fast syncs; every grant waits for a majority of the disks"
+        remedy = f"use a dedicated disk with fast syncs, as grants wait for a majority of the disks. {_CHANGE_DISKS}"
         yield ConditionKind.DISK_SLOW.create(node, cause, remedy)
 
 

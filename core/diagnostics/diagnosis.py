@@ -37,6 +37,11 @@ STRAY_MEMBER_HINT: Final = (
     "also back up the cluster and restore that backup on all nodes"
 )
 
+RIVAL_CLUSTER_HINT: Final = (
+    "If clients have used both for the same locks, stop one, and the clients that hold its locks. Unless its tokens "
+    "were lower, also back up the other and restore that backup, which raises its tokens"
+)
+
 _LOST_DATA_HINT: Final = (
     "If a whole cluster has lost its data, restore a backup instead: a new one would grant locks that are still held, "
     "and reuse tokens"
@@ -216,13 +221,13 @@ def _check_configuration(status: StatusResponse, observations: Observations) -> 
     node, configured = status.node, dict(observations.configured)
     if observations.mismatch_reported_by:
         remedy = "two clusters use its address: stop the nodes of the obsolete one, or correct their --cluster"
-        if not status.leader:  # a replaced node is ignored by all its peers
+        if status.leader != node:  # a replaced node cannot lead, but hears the leader at its successor's address
             remedy = f"if node {node} was replaced, stop it; otherwise {remedy}"
         if not status.leader and _may_be_restored(status):
             remedy = (
-                "run `lessor doctor` with all members' endpoints: if the others have a leader, this node needs "
-                f"`lessor member replace {node}`. If not, check that all directories come from the same run of "
-                f"`lessor restore`; {remedy}"
+                "run `lessor doctor` with all members' endpoints: if the others have a leader, restart this node with "
+                f"--join on an empty directory, and run `lessor member replace {node}`. If not, check that all "
+                f"directories come from the same run of `lessor restore`; {remedy}"
             )
         cause = f"node {observations.mismatch_reported_by} has a different data directory on record for node {node}"
         yield ConditionKind.INCARNATION_MISMATCH.create(node, cause, remedy)
@@ -252,8 +257,8 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
     clusters = {status.identity: endpoint for endpoint, status in responses.items() if status and status.identity}
     if len(clusters) > 1:  # any further diagnosis would confuse nodes with the same ID
         cause = f"{' and '.join(clusters.values())} belong to different clusters"
-        hint = f". {STRAY_MEMBER_HINT}" if any(len(status.members) > 1 for status in statuses) else ""
-        remedy = find_restore_advice(statuses) or f"correct --endpoints, or stop the wrong node{hint}"
+        hint = STRAY_MEMBER_HINT if any(len(status.members) > 1 for status in statuses) else RIVAL_CLUSTER_HINT
+        remedy = find_restore_advice(statuses) or f"correct --endpoints, or stop the wrong node. {hint}"
         return (ConditionKind.TWO_CLUSTERS.create(0, cause, remedy),)
     newest = newest_status(statuses)
     members = filter_members(statuses)

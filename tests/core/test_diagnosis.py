@@ -9,7 +9,14 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.diagnostics.conditions import ConditionKind, find_outage, prevents_readiness
-from lessor.core.diagnostics.diagnosis import Observations, Vitals, diagnose_cluster, diagnose_node, find_empty_replica
+from lessor.core.diagnostics.diagnosis import (
+    RIVAL_CLUSTER_HINT,
+    Observations,
+    Vitals,
+    diagnose_cluster,
+    diagnose_node,
+    find_empty_replica,
+)
 from lessor.core.diagnostics.maintenance import find_stop_blocker
 from lessor.core.diagnostics.releases import STATE_VERSIONS
 from lessor.core.effects import Role
@@ -310,7 +317,8 @@ def test_a_node_that_a_restore_has_missed_is_recognized() -> None:
 def test_two_single_servers_are_not_taken_for_restored_nodes() -> None:
     alone = {"members": (MemberStatus(1, "", True, (), 0, 11),), "revision": 18 * 10**14, "epoch": 0}
     (condition,) = diagnose_cluster({f"tcp://h{n}:1": status(identity=n, **alone) for n in (1, 2)})
-    assert (condition.name, "restore" in condition.remedy) == ("two_clusters", False)
+    assert condition.name == "two_clusters"
+    assert condition.remedy == f"correct --endpoints, or stop the wrong node. {RIVAL_CLUSTER_HINT}"
 
 
 def test_an_empty_server_behind_the_same_name_as_one_with_data_is_a_second_cluster() -> None:

@@ -2,7 +2,7 @@
 
 from ....core import limits
 from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
-from ....core.diagnostics.diagnosis import STRAY_MEMBER_HINT, find_restore_advice
+from ....core.diagnostics.diagnosis import RIVAL_CLUSTER_HINT, STRAY_MEMBER_HINT, find_restore_advice
 from ....core.effects import Role
 from ....core.endpoints import is_valid, parse
 from ....core.listening import is_loopback
@@ -124,7 +124,7 @@ def check_identity(cluster: ProbedCluster) -> list[Finding]:
         text = f"{node.endpoint} belongs to another cluster{detail}"
         advice = find_restore_advice(ClusterStatus(cluster.probe.nodes).responses)
         if not advice:
-            advice = f"{remedy}. {STRAY_MEMBER_HINT}" if cluster.node_id_at(node.endpoint) else remedy
+            advice = f"{remedy}. {STRAY_MEMBER_HINT if cluster.node_id_at(node.endpoint) else RIVAL_CLUSTER_HINT}"
         if node.endpoint not in cluster.probe.user_endpoints and len(first.members) == 1:
             advice = (
                 "one host name leads to several servers, which grant the same locks; stop all but one, and the clients "
