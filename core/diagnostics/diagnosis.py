@@ -18,6 +18,7 @@ from ..value import value
 from ..wire.requests import Condition, StatusResponse
 from .capacity import diagnose_capacity
 from .conditions import ConditionKind, find_condition, sort_by_severity
+from .divergence import diagnose_divergence
 from .releases import describe_old_release
 
 EXIT_TIMEOUT_S: Final = 120
@@ -262,7 +263,7 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
         return (ConditionKind.TWO_CLUSTERS.create(0, cause, remedy),)
     newest = newest_status(statuses)
     members = filter_members(statuses)
-    conditions = _collect_reported(statuses, members)
+    conditions = _collect_reported(statuses, members) + diagnose_divergence(members)
     if all(map(_is_empty, statuses)):
         conditions += _diagnose_uninitialized(statuses, responses)
     else:
@@ -364,9 +365,11 @@ def _advise_keeping_majority(statuses: Sequence[StatusResponse]) -> str:
     if others := sorted({status.node for status in strays} - {node}):
         advice += f". Stop node {format_nodes(others)} before that command, and then replace it in the same way"
     if any(status.last_token > newest.last_token for status in strays):
-        advice += (
-            f". Only if clients have ever had locks from node {node}'s cluster, whose tokens are higher, back up the "
-            "majority instead, and restore that backup on all nodes"
+        # This comes first, because clients turn to the majority and its lower tokens as soon as the stray stops.
+        return (
+            f"if node {node}'s cluster has ever had a majority and granted locks, stop all nodes, node {node} last, "
+            "because its tokens are higher. Then save the data that clients used last with `lessor backup FILE "
+            f"--from-data DIR`, and restore that on all nodes. Otherwise, {advice}"
         )
     return advice
 
@@ -429,7 +432,10 @@ def _without_admission_advice(condition: Condition) -> Condition:
     if condition.name != ConditionKind.WAITING_FOR_ADMISSION:
         return condition
     cause = f"node {condition.node} is running on a new data directory, so it has no vote"
-    remedy = "if it has the wrong --data, correct that; admitting it needs a majority of nodes that have their data"
+    remedy = (
+        "if it has the wrong --data, correct that; admitting it needs a majority of nodes that have their data. "
+        "If that data is lost for good, follow docs/operations/backup.md#recover-from-a-lost-majority"
+    )
     return ConditionKind.WAITING_FOR_ADMISSION.create(condition.node, cause, remedy)
 
 

@@ -21,7 +21,7 @@ def find_stop_blocker(node: int, responses: Mapping[str, StatusResponse | None],
         LessorError: waiting cannot help.
     """
     conditions = diagnose_cluster(responses)
-    if conflict := find_condition(conditions, ConditionKind.TWO_CLUSTERS):
+    if conflict := find_condition(conditions, ConditionKind.TWO_CLUSTERS, ConditionKind.DIVERGED):
         raise LessorError(str(conflict))
     statuses = [status for status in responses.values() if status is not None]
     leader = max(statuses, key=lambda status: status.ballot).leader if statuses else 0

@@ -141,7 +141,7 @@ def test_a_cluster_that_has_lost_every_disk_is_restored_instead_of_initialized(s
 def test_a_lost_majority_is_restored_from_the_survivor(site, run):
     site.set_aside(2, 3)
     site.join(2, 3)
-    assert "member replace" not in site.expect_advice("admitting it needs a majority").string
+    assert "member replace" not in site.expect_advice("admitting it needs a majority.*a-lost-majority").string
     site.nodes[1].stop()
     site.backup += ".last"
     assert run("backup", site.backup, "--from-data", str(site.root / "1")).code == exit_codes.OK
@@ -424,3 +424,45 @@ def test_every_member_moves_to_a_faster_disk(site, monkeypatch, name, threshold)
         site.wipe(node)
         site.start(node, data=moved, joins=True)
         site.check_guarantees()
+
+
+@pytest.mark.deep
+def test_a_majority_from_before_a_restore_does_not_take_over(site, run):
+    site.restore(1, 2, 3)
+    site.check_guarantees()
+    site.succeed("break", "--path", "/", "--unblock", "--yes", "--reason", "all clients have stopped")
+    site.last_token = site.token()
+    site.set_aside(2, 3)
+    for node in (2, 3):
+        (site.root / f"{node}.before-parts").rename(site.root / str(node))
+    site.join(2, 3)
+    site.expect_advice("stop all nodes, node 1 last.*--from-data.*Otherwise.*Stop node 1")
+    for node in (3, 2, 1):
+        site.nodes[node].stop()
+    site.backup += ".last"
+    assert run("backup", site.backup, "--from-data", str(site.root / "1")).code == exit_codes.OK
+    site.restore(1, 2, 3, into="again")
+    site.check_guarantees()
+
+
+@pytest.mark.deep
+def test_members_that_a_disk_snapshot_has_made_diverge_are_restored(site):
+    for node in (2, 3):
+        site.nodes[node].stop()
+    shutil.copytree(site.root / "3", site.root / "snapshot")
+    site.join(3)
+    site.last_token = max(site.token() for _ in range(10))
+    site.nodes[1].stop()
+    site.set_aside(3)
+    (site.root / "snapshot").rename(site.root / "3")
+    site.join(2, 3)  # neither knows what node 3 has forgotten
+    with lessor.connect(site.endpoints) as client:
+        for number in range(60):
+            client.acquire(("other", number), ttl=3600, detached=True)
+    site.nodes[3].stop()
+    site.join(1)
+    site.expect_advice("applied different changes.*run `lessor backup FILE`, stop all nodes")
+    site.backup += ".last"
+    site.succeed("backup", site.backup)
+    site.restore(1, 2, 3)
+    site.check_guarantees()

@@ -258,6 +258,7 @@ def test_every_pair_in_the_remaining_majority_must_be_connected() -> None:  # P1
         (7, {}, "not a member"),
         (1, {"size": 2, "epoch": 2}, "needs every node"),
         (1, {"identity": 5}, "different clusters"),
+        (1, {"revision": 5}, "different changes"),
     ],
 )
 def test_waiting_to_stop_a_node_fails_if_it_cannot_help(node: int, changes: dict[str, Any], error: str) -> None:
@@ -364,3 +365,11 @@ def test_separate_servers_with_one_id_are_neither_initialized_nor_admitted() -> 
     for other in (status(**alone), status(**EMPTY | {"incarnation": 98}, **alone)):
         assert "separate server" in diagnose_cluster({"a": other, "b": empty})[0].cause
     assert "separate server" not in diagnose_cluster({"a": empty, "alias": empty})[0].cause
+
+
+@pytest.mark.parametrize("total", ["revision", "last_token", "sessions", "held"])
+@pytest.mark.parametrize("slot", [69, 70, 71])
+def test_totals_that_no_single_log_explains_are_a_divergence(total: str, slot: int) -> None:
+    nodes = [status(1, **{total: 5}), status(2, **{total: 5}), status(3, applied_upto=slot, **{total: 6})]
+    has_diverged = slot == 70 or (slot == 69 and total in ("revision", "last_token"))
+    assert cluster_conditions(*nodes) == [("diverged", 0)] * has_diverged
