@@ -4,8 +4,19 @@ from typing import Final
 
 from ..wire.requests import StatusResponse
 
-STATE_VERSIONS: Final = {"0.1": 1, "0.2": 3, "0.3": 4, "0.4": 5, "0.5": 6, "0.6": 7, "0.7": 8, "0.8": 9, "0.9": 10}
-"""The newest state version that each earlier release supports. A node's status has only the one that is in effect."""
+STATE_VERSIONS: Final = {
+    "0.1": 1,
+    "0.2": 3,
+    "0.3": 4,
+    "0.4": 5,
+    "0.5": 6,
+    "0.6": 7,
+    "0.7": 8,
+    "0.8": 9,
+    "0.9": 10,
+    "0.10": 11,
+}
+"""The newest state version that each release supports. A node's status has only the one that is in effect."""
 
 
 def describe_old_release(status: StatusResponse, member: StatusResponse) -> str:

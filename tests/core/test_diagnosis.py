@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import replace
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -18,7 +19,7 @@ from lessor.core.diagnostics.diagnosis import (
     find_empty_replica,
 )
 from lessor.core.diagnostics.maintenance import find_stop_blocker
-from lessor.core.diagnostics.releases import STATE_VERSIONS
+from lessor.core.diagnostics.releases import STATE_VERSIONS, describe_old_release
 from lessor.core.effects import Role
 from lessor.core.errors import LessorError
 from lessor.core.wire import versions
@@ -353,6 +354,15 @@ def test_a_new_node_whose_release_cannot_read_the_state_is_advised_to_upgrade(re
     nodes = {str(n): status(n, version="0.10.1", state_version=11) for n in (1, 2)}
     conditions = diagnose_cluster(nodes | {"3": status(3, **EMPTY, version=release)})
     assert ("upgrade" in conditions[0].remedy) == is_old
+
+
+@pytest.mark.parametrize(("older", "newer"), list(pairwise(STATE_VERSIONS)))
+def test_releases_are_not_ordered_as_text(older: str, newer: str) -> None:
+    """As text, 0.10 comes before 0.9, and starts with 0.1."""
+    for joining, running in ((older, newer), (newer, older)):
+        member = status(1, version=f"{running}.0", state_version=STATE_VERSIONS[running])
+        reason = describe_old_release(status(2, **EMPTY, version=f"{joining}.0"), member)
+        assert bool(reason) == (joining == older)
 
 
 def test_every_superseded_state_version_has_a_release() -> None:

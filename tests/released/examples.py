@@ -17,8 +17,9 @@ FOLDER = Path(__file__).with_name("examples")
 
 
 def read_records() -> dict[str, manual.Page]:
-    """Return the record of each release, by its version."""
-    return {path.stem: manual.read_page(name_of(path)) for path in sorted(FOLDER.glob("*.txt"))}
+    """Return the record of each release, by its version, oldest first."""
+    paths = sorted(FOLDER.glob("*.txt"), key=lambda path: [int(part) for part in path.stem.split(".")])
+    return {path.stem: manual.read_page(name_of(path)) for path in paths}
 
 
 def write_record(version: str) -> None:

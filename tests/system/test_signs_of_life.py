@@ -23,7 +23,7 @@ def node():
         yield cluster
 
 
-@pytest.fixture(params=mostly_slow(["current", "0.8.0", "0.4.0"]))
+@pytest.fixture(params=mostly_slow(["current", "0.9.0", "0.8.0", "0.4.0"]))
 def client(request, node, tmp_path_factory):
     name = "lessor" if request.param == "current" else import_release(request.param, tmp_path_factory.mktemp("release"))
     with import_module(name).connect(node.endpoints, session_timeout=600, request_timeout=60) as connected:
