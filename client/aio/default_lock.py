@@ -102,6 +102,22 @@ def lock(
     The lock is released when the block ends, even if a database transaction around it has not been committed yet. To
     protect a transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
 
+    This decorator, `once`, `singleton` and `rate_limit` guard a function, a method, a `partial` or a callable object,
+    but not a class or a property. The result of `sync_to_async` and an asynchronous `as_view()` count as coroutine
+    functions. In an asynchronous Django view, use `method_decorator` on `get` or `post`, not on `dispatch`.
+
+    Only `rate_limit` can decorate a generator or a `@contextmanager`, whose body runs after the call has returned. If
+    another decorator hides that a function is asynchronous or a generator, the error comes only when you call it. That
+    call has used up its permit or its job's period.
+
+    A signal handler may use the client, and may raise an exception, as Ctrl-C does. To be sure that this releases the
+    lock, create the lock in the `async with` statement itself. If you call `acquire()` and then enter a `try` block,
+    the exception can arrive between the two, and the lock stays held. Exiting a lock by hand without having entered it
+    by hand raises LockMisused.
+
+    In asyncio, install handlers with `loop.add_signal_handler`. One that was installed with `signal.signal` can raise
+    its exception inside the client's own code, which may close the client and end its leases.
+
     Args:
         name: a name, a path such as `("users", 42)`, or `lessor.units(...)` to limit concurrency. `"users/42"` is a
             name, not that path. In a decorator, it may be a function of some or all of the decorated one's arguments.

@@ -55,7 +55,7 @@ def lock_any(
         BadRequest: an argument is invalid.
 
     >>> async def example(client):
-    ...     async with lessor.aio.lock_any([("gpu", 0), ("gpu", 1)], count=2, timeout=60) as lease:
+    ...     async with lessor.aio.lock_any([("gpu", 0), ("gpu", 1)], count=2) as lease:
     ...         print([resource.path for resource in lease.resources])
     >>> run(example)
     [('gpu', '0'), ('gpu', '1')]

@@ -24,13 +24,13 @@ class Permit:
     warning before its first block on such a cluster runs.
 
     >>> async def example(client):
-    ...     async with lessor.aio.rate_limit("model-tokens", 9_000, per="1m", cost=2_000) as permit:
+    ...     async with lessor.aio.rate_limit("llm-tokens", 90_000, per="63s", cost=4_000) as permit:
     ...         print(permit.remaining)
-    ...         await permit.adjust(500)
+    ...         await permit.adjust(1_250)
     ...         print(permit.remaining)
     >>> run(example)
-    7000
-    8500
+    86000
+    88750
     """
 
     def __init__(self, client: LeaseClient, namespace: str, resource: Resource, info: PermitInfo | None) -> None:

@@ -62,6 +62,8 @@ def configure(
     In a URL, a port defaults to 7411, and an IPv6 address needs brackets. A URL that ends in a comma or a bare slash
     was probably cut short, and gets a warning.
 
+    If you pickle a decorated function, an explicit `session_dir` travels with it, but LESSOR_SESSION_DIR does not.
+
     Raises:
         BadRequest: an argument is invalid, or `telemetry` is set without the `lessor[opentelemetry]` extra.
     """

@@ -271,6 +271,20 @@ def connect(
 
     To take a lock, prefer `lessor.lock`, which needs no client.
 
+    Keep a reference to the client or to its leases. Once all are garbage collected, the client releases the leases and
+    logs a warning. That is not a loss, so `on_lost` does not run.
+
+    If an `atexit` handler still needs a lease, register it after `import lessor`. Python runs these handlers in reverse
+    order, so an earlier one finds the leases already released.
+
+    Once the service has been unreachable for about one `request_timeout`, calls that do not wait for a holder try for
+    only 250 ms, until one gets through. Asynchronous views under WSGI never fail faster in this way, because each
+    request gets a new client.
+
+    Leases that are lost for the same reason within a second share one line in the log, which names the first ten. A
+    lease with both `detached=True` and `auto_renew=False` is meant to expire or to be handed over, so its end is logged
+    only if an operator breaks it or the cluster is replaced.
+
     >>> with connect(node.endpoints, namespace="reports") as client:
     ...     print(client.leases())
     []

@@ -53,7 +53,7 @@ def lock_any(
         LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
 
-    >>> with lessor.lock_any([("gpu", 0), ("gpu", 1)], count=2, timeout=60) as lease:
+    >>> with lessor.lock_any([("gpu", 0), ("gpu", 1)], count=2) as lease:
     ...     print([resource.path for resource in lease.resources])
     [('gpu', '0'), ('gpu', '1')]
     """

@@ -24,12 +24,12 @@ class Permit:
     All its members raise `ClusterTooOld` if a node was older than 0.9.0 when the permit was given. A process logs a
     warning before its first block on such a cluster runs.
 
-    >>> with lessor.rate_limit("model-tokens", 9_000, per="1m", cost=2_000) as permit:
+    >>> with lessor.rate_limit("llm-tokens", 90_000, per="63s", cost=4_000) as permit:
     ...     print(permit.remaining)
-    ...     permit.adjust(500)
+    ...     permit.adjust(1_250)
     ...     print(permit.remaining)
-    7000
-    8500
+    86000
+    88750
     """
 
     def __init__(self, client: LeaseClient, namespace: str, resource: Resource, info: PermitInfo | None) -> None:

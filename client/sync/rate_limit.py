@@ -54,14 +54,26 @@ def rate_limit(
 
     If a waiter stalls until its permit is older than both `per` and four round trips, it queues for another.
 
+    A call that waits for one of its limits normally lets others use the rest, and its `timeout` bounds how long it can
+    delay anybody. If other calls use those limits separately and keep them full, they can overtake it for a whole
+    window, so a `timeout` should then be several windows long. An expensive call holds up the cheaper ones behind it,
+    unless it cannot fit before its `timeout`.
+
+    When a deploy raises the limit, calls that are already waiting keep their turns and their old limit. The new one
+    takes effect once they have been served or have given up.
+
+    Directly above a generator function, the decorator takes one permit when the first item is requested. A streamed
+    response has sent its status by then, so to answer with 429, limit the view instead.
+
     Args:
         name: a name or a path. In a decorator, it may be a function of some or all of the decorated one's arguments.
             Each limit needs its own name. Limits on different names are independent, even if one is below the other.
         limit: the number of units in a window. It is not stored, so a deploy may change it.
-        per: the length of the window, from 0.1 seconds to 366 days.
+        per: the length of the window, from 0.1 seconds to 366 days. Make it a little longer than a provider's window,
+            because a call can be delayed after it has got its permit.
         cost: how many units each block or call uses. In a decorator, it may be a function like `name`, whose result
             counts as at least 1.
-        timeout: how long to wait for a permit. None waits forever, and 0 does not wait.
+        timeout: how long to wait for a permit, at most a day. None waits forever, and 0 does not wait.
         client: the client to use instead of the default one.
 
     Raises:
@@ -74,7 +86,7 @@ def rate_limit(
         RuntimeWarning: the result is dropped without having been used, so nothing was limited; or the client uses
             one name with two values of `per`.
 
-    >>> with lessor.rate_limit(("api", "alice"), 100, per="1m", timeout=90):
+    >>> with lessor.rate_limit("geocoder", 10, per="63s"):
     ...     print("calling the API")
     calling the API
     """

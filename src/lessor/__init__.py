@@ -9,9 +9,9 @@ Most programs need only one of these calls:
     A scheduled job              @lessor.recipes.singleton(name, every="1m")
     A leader                     with lessor.lock(name, on_lost="kill"):
     A limit on concurrency       with lessor.lock(lessor.units(name, 1)):  # after `lessor semaphore create`
-    A limit on the rate          with lessor.rate_limit(name, 100, per="1m"):
+    A limit on the rate          with lessor.rate_limit(name, 10, per="63s"):
     One name out of a pool       with lessor.lock_any(names) as lease:
-    Once for each event          @lessor.once(name, keep="3d")         # the name may be a function of the arguments
+    Once for each event          @lessor.once(name, keep="3d", timeout=40)  # the name may be a function of the call
 
 None of them needs a client. Name the nodes and the namespace in the environment, or pass the URL to `configure`:
 
@@ -303,6 +303,11 @@ def embedded(
     - Without it, or under `uvicorn --workers`, all workers but one get DirectoryInUse. A reload can fail this way even
       with one worker.
     - After gevent or eventlet has patched the process, it raises BadRequest.
+
+    CPU-bound Python code delays the node by up to `sys.getswitchinterval()` each time it needs the GIL. `lessor serve`
+    lowers that from 5 ms to 1 ms. To do the same, call `sys.setswitchinterval(0.001)`. If C code holds the GIL for over
+    a second in the leader's process, the other members elect a new leader. While a majority of the members is paused in
+    this way, nothing is granted or renewed.
 
     Args:
         data: the directory in which state persists across restarts. A single node defaults to a temporary one.
