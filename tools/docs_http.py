@@ -5,14 +5,22 @@ The page is committed, so that a clone has it.
 
 import re
 import textwrap
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from lessor.web.api.openapi import Schema, build_spec
 
+Row = tuple[str, ...]
+
 PAGE = Path(__file__).resolve().parents[1] / "docs/reference/http-reference.md"
+FIELD_HEADER = ("Field", "Type", "Meaning")
+PARAMETER_HEADER = ("Parameter", "In", "Type", "Meaning")
 LARGEST_SHOWN_LIMIT = 10**15
 """Higher limits only say that a number must fit in 64 bits."""
+
+COMMON_MIN = 3
+"""A parameter or field that is the same in this many places is described only once."""
 
 INTRODUCTION = """\
 # HTTP reference
@@ -46,20 +54,32 @@ def render_page() -> str:
     code["description"] = "One of the [error codes](#error-codes)."
 
     parts = [INTRODUCTION, "## Operations", table(("Operation", "Purpose"), index)]
+    parameters = [parameter for operation in operations.values() for parameter in operation["parameters"]]
+    common = find_common(parameter_row(parameter) for parameter in parameters if not parameter.get("required"))
     for title, operation in operations.items():
-        parts += [f"### `{title}`", *render_operation(operation)]
+        parts += [f"### `{title}`", *render_operation(operation, common)]
     parts += [
+        "## Common parameters",
+        table(PARAMETER_HEADER, common),
         "## Error codes",
         "Any operation can fail with an [Error](#error), whose `code` is one of these. Later releases may add codes.",
         table(("Code", "Status", "Meaning"), errors),
         "## Objects",
+        *render_objects(schemas),
     ]
-    for name, schema in sorted(schemas.items()):
-        parts += [f"### {name}", *render_object(schema, is_request=False)]
     return "\n\n".join(filter(None, parts)) + "\n"
 
 
-def render_operation(operation: Schema) -> Iterator[str]:
+def find_common(rows: Iterable[Row]) -> list[Row]:
+    """Return the rows that recur. They are referred to by name, so only the most frequent of each name counts."""
+    common: dict[str, Row] = {}
+    for row, count in Counter(rows).most_common():
+        if count >= COMMON_MIN:
+            common.setdefault(row[0], row)
+    return sorted(common.values())
+
+
+def render_operation(operation: Schema, common: list[Row]) -> Iterator[str]:
     yield wrap(operation["summary"])
     yield wrap(operation.get("description", ""))
     status, response = next(iter(operation["responses"].items()))
@@ -68,25 +88,54 @@ def render_operation(operation: Schema) -> Iterator[str]:
     yield f"**Response:** status {status}, with {stream}{render_type(content['schema'])}."
     if body := operation.get("requestBody"):
         yield "**Request body:**" if body["required"] else "**Request body (optional):**"
-        yield from render_object(body["content"]["application/json"]["schema"], is_request=True)
+        schema = body["content"]["application/json"]["schema"]
+        yield wrap(schema.get("description", ""))
+        yield table(FIELD_HEADER, field_rows(schema, "", is_request=True))
 
-    rows, details = [], []
+    rows = [parameter_row(parameter) for parameter in operation["parameters"]]
+    yield from render_rows(PARAMETER_HEADER, rows, common)
     for parameter in operation["parameters"]:
-        schema = parameter["schema"]
-        meaning, _, rest = parameter["description"].partition("\n\n")  # a cell holds only one paragraph
-        if schema.get("default"):
-            meaning += f" The default is `{schema['default']}`."
-        name = f"`{parameter['name']}`" + (" (required)" if parameter.get("required") else "")
-        rows.append((name, parameter["in"], render_type(schema), f"{meaning} {schema.get('description', '')}"))
-        details.append(wrap(rest))
-    if rows:
-        yield table(("Parameter", "In", "Type", "Meaning"), rows)
-    yield from details
+        yield wrap(parameter["description"].partition("\n\n")[2])
 
 
-def render_object(schema: Schema, *, is_request: bool) -> Iterator[str]:
-    yield wrap(schema.get("description", ""))
-    yield table(("Field", "Type", "Meaning"), field_rows(schema, "", is_request=is_request))
+def parameter_row(parameter: Schema) -> Row:
+    schema = parameter["schema"]
+    meaning = parameter["description"].partition("\n\n")[0]  # a cell holds only one paragraph
+    if schema.get("default"):
+        meaning += f" The default is `{schema['default']}`."
+    name = f"`{parameter['name']}`" + (" (required)" if parameter.get("required") else "")
+    return name, parameter["in"], render_type(schema), f"{meaning} {schema.get('description', '')}"
+
+
+def omit_inherited(schema: Schema, lease: Schema) -> Schema:
+    """If an object extends a lease, keep only the fields that it adds or changes."""
+    fields, inherited = schema["properties"], lease["properties"]
+    if fields.keys() > inherited.keys():
+        own = {name: field for name, field in fields.items() if field != inherited.get(name)}
+        text = f"It has the fields of a {link('Lease')}, and those below."
+        schema = schema | {"properties": own, "description": f"{text} {schema.get('description', '')}".strip()}
+    return schema
+
+
+def render_objects(schemas: Schema) -> Iterator[str]:
+    objects = {name: omit_inherited(schema, schemas["Lease"]) for name, schema in sorted(schemas.items())}
+    rows = {name: list(field_rows(schema, "", is_request=False)) for name, schema in objects.items()}
+    common = find_common(row for fields in rows.values() for row in fields)
+    yield "### Common fields"
+    yield table(FIELD_HEADER, common)
+    for name, schema in objects.items():
+        yield f"### {name}"
+        yield wrap(schema.get("description", ""))
+        yield from render_rows(FIELD_HEADER, rows[name], common)
+
+
+def render_rows(header: Row, rows: Sequence[Row], common: Sequence[Row]) -> Iterator[str]:
+    """Name the rows that are described elsewhere, and put the others in a table."""
+    if names := [row[0] for row in rows if row in common]:
+        heading = f"Common {header[0].lower()}s"
+        yield f"**{link(heading)}:** {', '.join(names)}."
+    if own := [row for row in rows if row not in common]:
+        yield table(header, own)
 
 
 def field_rows(schema: Schema, parent: str, *, is_request: bool) -> Iterator[tuple[str, str, str]]:
@@ -128,7 +177,7 @@ def link(heading: str) -> str:
     return f"[{heading}](#{anchor})"
 
 
-def table(header: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
+def table(header: Row, rows: Iterable[Row]) -> str:
     first, *rest = ("| " + " | ".join(cell.strip().removesuffix(".") for cell in row) + " |" for row in (header, *rows))
     return "\n".join([first, "|---" * len(header) + "|", *rest])
 
