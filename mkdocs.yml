@@ -80,6 +80,7 @@ nav:
           - guides/jobs.md
           - guides/transactions.md
           - guides/shell.md
+          - reference/web.md
           - guides/coordination.md
       - In your application:
           - guides/client.md
@@ -125,7 +126,6 @@ nav:
           - Python API: [reference/api.md]
           - Command line: [reference/cli.md]
           - reference/environment.md
-          - reference/web.md
           - reference/http-reference.md
           - reference/feed.md
           - reference/metrics.md
@@ -144,6 +144,7 @@ nav:
       - internals/proof.md
       - internals/chaos.md
       - contributing.md
+      - internals/releasing.md
       - security-policy.md
       - Design decisions:
           - internals/decisions/README.md

@@ -1,5 +1,5 @@
 # On a tag such as v1.2.3: attaches the wheel to a release, and publishes the image and the site under this repository's
-# name. See "Releasing" in CONTRIBUTING.md.
+# name. See docs/internals/releasing.md.
 name: Release
 
 on:

@@ -27,7 +27,7 @@ def list_pages():
 
 
 def test_the_latest_release_is_recorded():
-    assert list(RECORDS)[-1] == __version__, 'run `python -m tests.released`; see "Releasing" in CONTRIBUTING.md'
+    assert list(RECORDS)[-1] == __version__, "run `python -m tests.released`; see docs/internals/releasing.md"
 
 
 @pytest.mark.parametrize("blocks", mostly_slow(list_pages()))
