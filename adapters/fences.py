@@ -5,9 +5,9 @@ locked until the transaction ends. A successor therefore either waits for this t
 token, which keeps this one from committing.
 """
 
-from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, Generic
+from functools import partial
+from typing import Final, Generic
 
 from ..client.errors import BadRequest, LessorError
 from ..core.wire.resources import Resource
@@ -17,6 +17,7 @@ from ..fencing.dialects import Dialect
 from ..fencing.driver_errors import is_missing_table, translate_contention, was_rolled_back
 from ..fencing.paths import PATH_GUARDS, Fence, PathGuard, Tokens
 from ..fencing.sql import TABLE, Paramstyle
+from .borrowed_leases import AwaitResult, ask_if_held, check_before_commit, ever_borrowed
 from .transactions import L
 
 _DIALECTS: Final[dict[str, Dialect]] = {
@@ -50,9 +51,9 @@ class Fences(Generic[L]):
     """The paths that one transaction has fenced."""
 
     def __init__(
-        self, guard: PathGuard, connection: DbApiConnection, *, setup: str, wait: Callable[[Any], bool] = bool
+        self, guard: PathGuard, connection: DbApiConnection, *, setup: str, wait: AwaitResult | None = None
     ) -> None:
-        """`setup` tells the user how to create the fence table. With asyncio leases, `wait` runs a coroutine."""
+        """`setup` tells the user how to create the fence table. An asyncio connection needs `wait`."""
         self._guard = guard
         self._connection = connection
         self._setup = setup
@@ -80,6 +81,8 @@ class Fences(Generic[L]):
     def _add(self, pairs: list[tuple[Resource, L]]) -> None:
         for _, lease in pairs:
             lease.check()
+            if lease in ever_borrowed:
+                self._guard.check_reuse()
         for resource, lease in pairs:
             for depth in range(1, len(resource.path)):  # if it was unlocked, the new row would look like a successor's
                 if (parent := Resource(resource.path[:depth]), lease) in self._found:
@@ -95,17 +98,20 @@ class Fences(Generic[L]):
         They may have been unlocked by a rollback to a savepoint, by a deadlock, or by a statement that commits.
         """
         for resource, lease in self._found:
+            if lease in ever_borrowed:
+                check_before_commit(lease)
             self._lock(resource, lease)
         if fences := [fence for fence, _ in self._found.values()]:
             with translate_contention(fences[0].name):
                 self._guard.prepare_commit(self._connection, fences)
 
     def _make_fence(self, resource: Resource, lease: L) -> Fence:
-        wait = self._wait  # a reference to `self` would make a cycle, and keep a dropped connection from its pool
-        return Fence(lease.namespace, resource.path, lease.token, lambda: wait(lease._validate()))  # noqa: SLF001 - package-private
+        # A reference to `self` would make a cycle, and keep a dropped connection from its pool.
+        return Fence(lease.namespace, resource.path, lease.token, partial(ask_if_held, lease, self._wait))
 
     def _lock(self, resource: Resource, lease: L) -> tuple[Fence, Tokens]:
         fence, earlier = self._found.get((resource, lease)) or (self._make_fence(resource, lease), None)
+        fence.is_reused = lease in ever_borrowed
         try:
             with translate_contention(fence.name):
                 return fence, self._guard.lock(self._connection, fence, earlier)

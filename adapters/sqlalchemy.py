@@ -54,6 +54,7 @@ from ..fencing.gate import NAME_BYTES_MAX
 from ..fencing.paths import INDEX, PathGuard
 from ..fencing.sql import TABLE
 from ..platforms.native import is_threading_patched
+from .borrowed_leases import advising_to_borrow, ever_borrowed
 from .fences import Fences, make_guard
 from .sqlalchemy_pooler import detect_pooler, reserve_server
 from .sqlalchemy_tables import declared_schemas, find_tables
@@ -131,14 +132,36 @@ def lock_transaction(
 ) -> Coroutine[Any, Any, AsyncLease]: ...
 
 
+@overload
 def lock_transaction(
-    session: Any, name: ResourceSpec, *, ttl: Duration | None = 30.0, timeout: Duration | None = None, bind: Any = None
-) -> Lease | Coroutine[Any, Any, AsyncLease]:
+    session: Session | scoped_session[Any] | Connection, name: L, *, bind: Engine | None = ...
+) -> L: ...
+
+
+@overload
+def lock_transaction(
+    session: AsyncSession | async_scoped_session[Any] | AsyncConnection, name: L, *, bind: AsyncEngine | None = ...
+) -> Coroutine[Any, Any, L]: ...
+
+
+def lock_transaction(
+    session: Any,
+    name: ResourceSpec | Lease | AsyncLease,
+    *,
+    ttl: Duration | None = 30.0,
+    timeout: Duration | None = None,
+    bind: Any = None,
+) -> Lease | AsyncLease | Coroutine[Any, Any, Lease | AsyncLease]:
     """Lock a name until the current transaction is committed or rolled back, and return the lease.
 
     Call this before reading the data that the lock protects, and await it if the session or connection is an asyncio
     one. It begins a transaction if there is none, but never commits. A session is flushed, and its objects are expired
     so that they are read again. If the lease is lost before the commit, the commit rolls back and raises LeaseLost.
+
+    Given an exclusive lease instead of a name, this fences the transaction with it, and neither acquires nor releases
+    it, so `ttl` and `timeout` do not apply. The service confirms the lease here and at the commit, which also fails if
+    the lease has been released or shared. A takeover by ticket keeps the token, and so is not fenced. MariaDB and MySQL
+    refuse a lease.
 
     A transaction may lock a name again, or a child after its parent. Writes through other sessions are not checked, and
     two-phase transactions are not supported. If greenlets share a session, as a `scoped_session` does under eventlet or
@@ -159,7 +182,7 @@ def lock_transaction(
 
     Args:
         session: a session or a connection.
-        name: a name, a path, or a list of `lessor.write(...)`. All writers of the data must use the same name.
+        name: a name, a path, a list of `lessor.write(...)`, or a lease. All writers of the data must use the same name.
         ttl: see `Client.acquire`.
         timeout: how long to wait for the lock. None waits forever.
         bind: the engine whose transaction to protect, if the session uses several. Call this once for each.
@@ -173,27 +196,35 @@ def lock_transaction(
     Warns:
         RuntimeWarning: later, if the session writes through an engine whose transaction is not protected.
     """
-    if isinstance(session, str | tuple | list | Resource):
+    if isinstance(session, str | tuple | list | Resource | BaseLease):
         raise BadRequest("the session or connection comes first, as in lock_transaction(session, name)")
-    resources = exclusive_resources(name)
+    resources, given = exclusive_resources(name), name if isinstance(name, BaseLease) else None
     if is_scoped := hasattr(session, "registry"):  # a scoped_session or an async_scoped_session
         session = session()
     if hasattr(session, "run_sync"):
-        return _start_async(session, resources, ttl, timeout, bind and bind.sync_engine)
+        return _start_async(session, resources, given, ttl, timeout, bind and bind.sync_engine)
     leases = _get_leases(session)
     if _get_bind(session, bind).dialect.is_async:
         raise BadRequest("this call would block the event loop; await it with the AsyncSession or AsyncConnection")
     may_hand_over = is_threading_patched() and not is_scoped  # as the threads of a pool do
     with nullcontext() if may_hand_over else leases.excluding_other_greenlets():
-        missing, is_first = leases.find_missing(resources), _is_unused(session, bind)
+        missing, is_first = [] if given else leases.find_missing(resources), _is_unused(session, bind)
         _reserve_connection(session, bind)
-        acquired = default_client.acquire(missing, ttl, timeout) if missing else None
-        lease: Lease = _protect(session, bind, leases, resources, acquired, Lease.release, Caller(), is_first=is_first)
+        with advising_to_borrow(missing):
+            acquired = default_client.acquire(missing, ttl, timeout) if missing else None
+        lease: Lease = _protect(
+            session, bind, leases, resources, acquired, Lease.release, Caller(), given=given, is_first=is_first
+        )
     return lease
 
 
 def _start_async(
-    session: Any, resources: tuple[Resource, ...], ttl: Duration | None, wait: Duration | None, bind: Engine | None
+    session: Any,
+    resources: tuple[Resource, ...],
+    given: BaseLease | None,
+    ttl: Duration | None,
+    wait: Duration | None,
+    bind: Engine | None,
 ) -> Coroutine[Any, Any, AsyncLease]:
     """Return the coroutine that takes the lock. Until it has finished, nothing else can use the session."""
     locking_task: object = None
@@ -218,11 +249,12 @@ def _start_async(
         locking_task = current_task_id()
         with listeners:
             leases = await session.run_sync(_get_leases)
-            missing = leases.find_missing(resources)
+            missing = [] if given else leases.find_missing(resources)
             await session.run_sync(_reserve_connection, bind)
-            acquired = await aio_default_client.acquire(missing, ttl, wait) if missing else None
+            with advising_to_borrow(missing):
+                acquired = await aio_default_client.acquire(missing, ttl, wait) if missing else None
             lease = await session.run_sync(
-                _protect, bind, leases, resources, acquired, _release_async, is_first=is_first
+                _protect, bind, leases, resources, acquired, _release_async, given=given, is_first=is_first
             )
             return cast(AsyncLease, lease)
 
@@ -335,11 +367,12 @@ def _protect(
     release: Callable[[L], object],
     caller: Caller | None = None,
     *,
+    given: L | None,
     is_first: bool,
 ) -> L:
     """Fence the transaction, and tie the leases to it. `caller` is None in asyncio."""
     key = object()
-    with leases.sharing(key, resources, acquired) as pairs:
+    with leases.sharing(key, resources, acquired, given) as pairs:
         with translate_contention(pairs[0][1].name):  # on SQLite, a `begin` handler may wait for the write lock
             connection = _connect(session, bind)
             transaction = vars(connection).get("_lessor_transaction") or _LockedTransaction(connection, release)
@@ -407,7 +440,7 @@ class _LockedTransaction(Generic[L]):
         self._connection = connection
         self._release = release
         self._commit, self._rollback = connection._commit_impl, connection._rollback_impl  # noqa: SLF001 - see above
-        wait: Callable[[Any], bool] = await_only if connection.dialect.is_async else bool
+        wait = await_only if connection.dialect.is_async else None
         self.fences: list[Fences[L]] = [
             Fences(guard, _DbApiConnection(connection), setup=_SETUP, wait=wait) for guard in _make_guards(connection)
         ]
@@ -436,6 +469,8 @@ class _LockedTransaction(Generic[L]):
         if not getattr(self._connection.connection.driver_connection, "in_transaction", True):
             return  # releasing a savepoint has committed, as it does if sqlite3 had not issued BEGIN before it
         for lease in self.fences[0].leases:
+            if lease in ever_borrowed:
+                continue  # `verify` checks it, for both adapters
             if was_released(lease):
                 raise LockMisused(
                     f"{format_name(lease.path)} was released before the commit; call lock_transaction without `with`, "

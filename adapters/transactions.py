@@ -3,6 +3,7 @@
 import weakref
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from ..client.aio.lease import Lease as AsyncLease
@@ -11,21 +12,24 @@ from ..client.resources import ResourceSpec, format_resources, to_resources
 from ..client.runtime.green import spawned_greenlet
 from ..client.shared import task_leases
 from ..client.shared.lease import BaseLease
+from ..client.shared.once import report_transaction
 from ..client.sync.lease import Lease
 from ..core.text import format_name
 from ..core.wire.resources import WRITE, Resource, covers
+from .borrowed_leases import ever_borrowed, has_default_names
 
 L = TypeVar("L", bound=Lease | AsyncLease)
 
 
-def exclusive_resources(name: ResourceSpec) -> tuple[Resource, ...]:
+def exclusive_resources(name: ResourceSpec | BaseLease) -> tuple[Resource, ...]:
     """Return the resources to lock, in the order in which all transactions lock their fence rows."""
     if isinstance(name, list) and not all(isinstance(item, Resource) for item in name):
         raise BadRequest('a path must be a tuple; for several names, pass [lessor.write("a"), lessor.write("b", 1)]')
-    resources = to_resources(name)
+    resources = name.resources if isinstance(name, BaseLease) else to_resources(name)
     if any(resource.mode != WRITE or not resource.path for resource in resources):
         raise BadRequest(
-            "a transaction can only be fenced by exclusive locks on names; pass a name, a path, or a list of write(...)"
+            "a transaction can only be fenced by exclusive locks on names; pass a name, a path, a list of "
+            "write(...), or the lease of such a lock"
         )
     return tuple(sorted(set(resources), key=lambda resource: resource.path))
 
@@ -46,6 +50,7 @@ class TransactionLeases(Generic[L]):
 
     def __init__(self) -> None:
         self._users: dict[L, set[Hashable]] = {}
+        self._borrowed: set[L] = set()  # those that the caller releases
         self._committed: set[tuple[L, Hashable]] = set()
         self._greenlet: weakref.ref[Any] | None = None  # the last user; None for a thread
         self._depth = 0
@@ -79,7 +84,7 @@ class TransactionLeases(Generic[L]):
             LockMisused: acquiring them would wait for a lease that is held here.
         """
         missing = [resource for resource in resources if self._find(resource) is None]
-        for lease in self._users:
+        for lease in self._list_shareable():
             if any(covers(resource, held) for resource in missing for held in lease.resources):
                 raise LockMisused(
                     f"{format_resources(missing)} would wait forever for {format_name(lease.path)}, which this "
@@ -94,16 +99,21 @@ class TransactionLeases(Generic[L]):
 
     @contextmanager
     def sharing(
-        self, transaction: Hashable, resources: tuple[Resource, ...], acquired: L | None
+        self, transaction: Hashable, resources: tuple[Resource, ...], acquired: L | None, given: L | None = None
     ) -> Iterator[list[tuple[Resource, L]]]:
-        """Yield each resource with its lease. Unless the block fails, the leases then last until `end(transaction)`."""
+        """Yield each resource with its lease. Unless the block fails, the leases then last until `end(transaction)`.
+
+        `given` is the lease that the caller has passed instead of a name.
+        """
+        if given is not None and given not in self._users:
+            ever_borrowed.add(given)
         try:
             if acquired is not None:
                 self._users[acquired] = set()
-            pairs = [(resource, lease) for resource in resources if (lease := self._find(resource)) is not None]
+            pairs = [(resource, lease) for resource in resources if (lease := given or self._find(resource))]
             for _, lease in pairs:
                 # Its second commit would leave the fence row unchanged, so a successor could miss it.
-                if (lease, transaction) in self._committed:
+                if (lease, transaction) in self._committed and lease not in self._borrowed:
                     raise LockMisused(  # noqa: TRY301
                         f"{format_name(lease.path)} is held for a transaction in another database, and this database "
                         "has already committed under that lease; make the changes to this database in a single "
@@ -111,7 +121,10 @@ class TransactionLeases(Generic[L]):
                     )
             yield pairs
             for _, lease in pairs:
-                self._users[lease].add(transaction)
+                if lease not in self._users:
+                    self._borrowed.add(lease)
+                self._users.setdefault(lease, set()).add(transaction)
+            report_transaction(partial(self._is_open, transaction))
         except BaseException:
             if acquired is not None:
                 self._users.pop(acquired, None)
@@ -127,6 +140,10 @@ class TransactionLeases(Generic[L]):
                 self._committed.add((lease, transaction))
             users.discard(transaction)
         self._committed = {entry for entry in self._committed if entry[0] not in unused}
+        for lease in self._borrowed.intersection(unused):
+            unused.remove(lease)
+            del self._users[lease]
+            self._borrowed.remove(lease)
         try:
             for lease in unused:
                 # The outcome of the transaction is final, and must not look like a failure.
@@ -137,5 +154,12 @@ class TransactionLeases(Generic[L]):
                 del self._users[lease]
                 lease._release_in_background()  # noqa: SLF001 - in case of an interruption
 
+    def _is_open(self, transaction: Hashable) -> bool:
+        return any(transaction in users for users in list(self._users.values()))
+
+    def _list_shareable(self) -> list[L]:
+        return [lease for lease in self._users if lease not in self._borrowed or has_default_names(lease)]
+
     def _find(self, resource: Resource) -> L | None:
-        return next((lease for lease in self._users if any(covers(held, resource) for held in lease.resources)), None)
+        leases = self._list_shareable()
+        return next((lease for lease in leases if any(covers(held, resource) for held in lease.resources)), None)

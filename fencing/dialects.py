@@ -21,7 +21,8 @@ READ: Final = "SELECT token FROM {table} WHERE name = {name}"
 READ_NEWEST: Final = "SELECT coalesce(max(token), 0) FROM {table} WHERE name <> ''"
 PRUNE_CUTOFF: Final = "SELECT token FROM {table} WHERE name <> '' ORDER BY token DESC LIMIT 1 OFFSET {keep}"
 PRUNE_LIST: Final = (
-    "SELECT name, token FROM {table} AS fence WHERE name <> '' AND token <= {cutoff}{keep} ORDER BY token LIMIT {size}"
+    "SELECT name, token, {version} FROM {table} AS fence WHERE name <> '' AND token <= {cutoff}{keep} "
+    "ORDER BY token LIMIT {size}"
 )
 LIST_MARKERS: Final = f"SELECT name FROM {{table}} WHERE {_IS_MARKER}"
 ANY_BELOW: Final = "SELECT 1 FROM {table} WHERE name >= {low} AND name < UNHEX({high}) LIMIT 1"
@@ -51,6 +52,8 @@ class Statements:
     """Followed by a condition on some names. It must not lock other rows."""
     keep: str = ""
     """Exempts rows from `PRUNE_LIST`: the markers of `paths`, and the rows that they mark."""
+    version: str = "token"
+    """Shows whether a row has changed. On PostgreSQL, successors rely on the new version of an unchanged token too."""
 
 
 _SCHEMA: Final = "CREATE TABLE IF NOT EXISTS {table} (name TEXT NOT NULL PRIMARY KEY, token BIGINT NOT NULL)"
@@ -109,6 +112,7 @@ STATEMENTS: Final[dict[Dialect, Statements]] = {
         f"ON CONFLICT (name) DO NOTHING) {_READ_FLOOR}",
         store=_UPSERT,
         limit_lock_waits=("SET LOCAL lock_timeout = '{seconds}s'", ""),
+        version="CAST(xmin AS text)",
     ),
     "mariadb": Statements(
         schema=_MARIADB_SCHEMA,

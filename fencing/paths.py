@@ -13,6 +13,7 @@ from collections.abc import Callable
 from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
+from ..core.errors import BadRequest
 from . import connections, galera
 from .confirm import TokenNotHeld
 from .connections import DbApiConnection, NoTransaction
@@ -31,6 +32,13 @@ class Fence:
     def __init__(self, namespace: str, path: tuple[str, ...], token: int, is_held: Callable[[], bool]) -> None:
         self.token = token
         self.is_held = is_held
+        self.is_reused = False
+        """Whether the token may have been committed before.
+
+        Finding it in the row then does not show that the row is locked, and a successor that compares tokens cannot see
+        the next commit. So each check locks the path again, and then asks the service. A successor with an older
+        snapshot fails on the new row version in PostgreSQL, and on any commit in SQLite.
+        """
         prefix = namespace_prefix(namespace)
         *above, own = [prefix + escape_marker(name) for name in accumulate(path, "{}/{}".format)]
         self.name = own
@@ -39,6 +47,13 @@ class Fence:
         """The row names of the paths above, from the top, keyed by parameter names."""
         self.bounds = {"low": f"{own}/", "high": f"{own}0"}
         """The range of the row names below, in byte order."""
+
+    def may_pass_floor(self) -> bool:
+        """Return whether the token counts although its row is missing. A long job's row is among the first pruned."""
+        return self.is_reused and self.is_held()
+
+    def make_lost_error(self, newest: int) -> TokenNotHeld:
+        return TokenNotHeld(self.name, self.token, max(self.token, newest), "is no longer held")
 
 
 class Tokens(NamedTuple):
@@ -50,6 +65,10 @@ class Tokens(NamedTuple):
     """Changes with every commit of a relative."""
     transaction: int = 0
     """PostgreSQL's ID of the transaction, which changes if a statement commits."""
+
+
+_UNREAD: Final = Tokens(-1, -1, -1)
+"""The service has confirmed the lease instead."""
 
 
 class PathGuard(SqlGuard):
@@ -68,8 +87,10 @@ class PathGuard(SqlGuard):
         """
         validate(fence.name, fence.token)
         found = self._lock_path(connection, fence, earlier)
-        if found.newest_related > fence.token and not fence.is_held():
-            raise StaleToken(fence.name, fence.token, found.newest_related)
+        is_in_doubt = found.newest_related > fence.token or (fence.is_reused and found is not _UNREAD)
+        if is_in_doubt and not fence.is_held():
+            reject_if_stale(fence.name, fence.token, found.newest_related)
+            raise fence.make_lost_error(found.own)
         if earlier and found.own != fence.token and found != earlier:  # the locks were lost, and someone took them
             raise StaleSnapshot(fence.name)
         return earlier or found
@@ -77,11 +98,19 @@ class PathGuard(SqlGuard):
     def check_server(self, connection: DbApiConnection) -> None:
         """Raise BadRequest if transactions cannot be fenced on this server. Only the first call queries it."""
 
+    def check_reuse(self) -> None:
+        """Raise BadRequest if several commits with one token cannot be fenced in this kind of database."""
+
     def prepare_commit(self, connection: DbApiConnection, fences: list[Fence]) -> None:
         """Do what must come last in a transaction that has locked these paths."""
 
     def _lock_path(self, connection: DbApiConnection, fence: Fence, _earlier: Tokens | None) -> Tokens:
-        own = self._admit_compared(connection, fence.name, fence.token)
+        own = self._lock_row(connection, fence.name)
+        if not own and fence.may_pass_floor():
+            self._execute(connection, self._statements.store, name=fence.name, token=fence.token)
+            own = self._read_newest(connection, fence.name, own)
+        else:
+            own = self._record(connection, fence.name, fence.token, own)
         select = _select_related(fence, "name >= {low} AND name < {high}")
         return Tokens(own, *self._query_row(connection, select, **fence.ancestors, **fence.bounds))
 
@@ -103,7 +132,6 @@ class PostgreSqlPathGuard(PathGuard):
     """Locks paths with advisory locks. Under READ COMMITTED, locking and verifying take one statement each."""
 
     _IS_BELOW: Final = "name ~>=~ {low} AND name ~<~ {high}"
-    _UNREAD: Final = Tokens(-1, -1, -1)
 
     def lock(self, connection: DbApiConnection, fence: Fence, earlier: Tokens | None) -> Tokens:
         try:
@@ -113,12 +141,13 @@ class PostgreSqlPathGuard(PathGuard):
             raise
 
     def _lock_path(self, connection: DbApiConnection, fence: Fence, earlier: Tokens | None) -> Tokens:
-        if earlier is None or earlier is self._UNREAD:
+        if earlier is None or earlier is _UNREAD:
             return self._write(connection, fence, is_first=earlier is None)
-        # A statement does not see what was committed while it waited for its locks, so only this read is conclusive.
-        found = self._read(connection, fence)
-        if found.own == fence.token and found.transaction == earlier.transaction:  # so the locks are still held
-            return found
+        # A statement does not see what was committed while it waited for its locks, so only a later read counts.
+        if not fence.is_reused:
+            found = self._read(connection, fence)
+            if found.own == fence.token and found.transaction == earlier.transaction:  # so the locks are still held
+                return found
         own = self._write(connection, fence, is_first=False).own
         return self._read(connection, fence)._replace(own=own)
 
@@ -154,18 +183,14 @@ class PostgreSqlPathGuard(PathGuard):
         reject_if_stale(fence.name, fence.token, newest)
         if tokens is not None:
             found = Tokens(*map(int, tokens))
-            reject_if_stale(fence.name, fence.token, found.own)
+            if found.own > fence.token and not fence.may_pass_floor():
+                raise StaleToken(fence.name, fence.token, found.own)
             return found
         if not fence.is_held():
-            raise TokenNotHeld(
-                fence.name,
-                fence.token,
-                max(fence.token, self._read(connection, fence).newest_related),
-                "is no longer held",
-            )
+            raise fence.make_lost_error(self._read(connection, fence).newest_related)
         if is_first:
             self._check_snapshot(connection, fence, may_read=isolation != "serializable")
-        return self._UNREAD
+        return _UNREAD
 
     def _check_snapshot(self, connection: DbApiConnection, fence: Fence, *, may_read: bool) -> None:
         """Provoke a serialization failure if the row of a relative is newer than the snapshot."""
@@ -207,6 +232,13 @@ class InnoDbPathGuard(PathGuard):
     def check_server(self, connection: DbApiConnection) -> None:
         if self._is_galera is None:
             self._is_galera = galera.detect(connection)
+
+    def check_reuse(self) -> None:
+        raise BadRequest(
+            "passing a lease needs PostgreSQL or SQLite, because on MariaDB and MySQL the next holder could miss a "
+            "second commit with the same token; let each transaction lock a name that is unrelated to the job's own "
+            "lock, and read its progress inside the transaction"
+        )
 
     def _lock_path(self, connection: DbApiConnection, fence: Fence, _earlier: Tokens | None) -> Tokens:
         self.check_server(connection)

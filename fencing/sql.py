@@ -231,9 +231,14 @@ class SqlGuard:
             if not (found := connections.query(connection, PRUNE_CUTOFF.format(keep=keep, table=self._table))):
                 return 0
             cutoff, ceiling, total = int(found[0][0]), self._read_token(connection, READ_NEWEST) + 1, 0
-        while rows := self._list_old_rows(connection, cutoff):
+        tried: set[str] = set()  # a row that a long job keeps rewriting is listed in every round
+        while True:
+            listed = {repr(row[:2]): row for row in self._list_old_rows(connection, cutoff)}
+            if not (rows := [row for key, row in listed.items() if key not in tried]):
+                total -= len(listed)
+                break
             if self._prune_rows(connection, rows, ceiling):
-                total += len(rows)
+                total, tried = total + len(rows), set(listed)
             else:
                 cutoff = 0  # rows without a token do not involve the floor
         if self._dialect == "mariadb":
@@ -242,7 +247,9 @@ class SqlGuard:
 
     def _list_old_rows(self, connection: DbApiConnection, cutoff: int) -> list[tuple[Any, ...]]:
         keep = self._statements.keep.format(table=self._table)
-        select = PRUNE_LIST.format(cutoff=cutoff, size=limits.FENCE_PRUNE_ROUND, keep=keep, table=self._table)
+        select = PRUNE_LIST.format(
+            cutoff=cutoff, size=limits.FENCE_PRUNE_ROUND, keep=keep, version=self._statements.version, table=self._table
+        )
         with commit_or_roll_back(connection):
             return connections.query(connection, select)
 
@@ -267,9 +274,10 @@ class SqlGuard:
 
     def _delete_rows(self, connection: DbApiConnection, rows: list[tuple[Any, ...]]) -> None:
         values: dict[str, str | int] = {}
-        for index, (name, token) in enumerate(rows):
-            values |= {f"name{index}": name, f"token{index}": token}
-        matches = [f"(name = {{name{index}}} AND token = {{token{index}}})" for index in range(len(rows))]
+        for index, (name, *_, version) in enumerate(rows):
+            values |= {f"name{index}": name, f"version{index}": version}
+        column = self._statements.version
+        matches = [f"(name = {{name{index}}} AND {column} = {{version{index}}})" for index in range(len(rows))]
         self._execute(connection, self._statements.delete + " OR ".join(matches), **values)
 
     def _prune_markers(self, connection: DbApiConnection, ceiling: int) -> int:
@@ -325,13 +333,12 @@ class SqlGuard:
             text = "pruning stopped at a row that a transaction is using; earlier batches stay deleted, so run it again"
             raise GuardBusy(text) from error.__cause__
 
-    def _admit_compared(self, connection: DbApiConnection, name: str, token: int) -> int:
-        """Record the token unless it is stale. Return the newest token before this call."""
+    def _admit_compared(self, connection: DbApiConnection, name: str, token: int) -> None:
         validate(name, token)
-        return self._record(connection, name, token, self._lock_row(connection, name))
+        self._record(connection, name, token, self._lock_row(connection, name))
 
     def _record(self, connection: DbApiConnection, name: str, token: int, recorded: int) -> int:
-        """The same, for a locked row that has the token `recorded`."""
+        """Store the token in a locked row that has `recorded`, unless it is stale. Return the newest one before it."""
         newest = self._read_newest(connection, name, recorded)
         reject_if_stale(name, token, newest)
         if token != recorded:

@@ -15,16 +15,19 @@ from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
+from ...client.aio.lease import Lease as AsyncLease
 from ...client.durations import Duration
 from ...client.errors import BadRequest
 from ...client.resources import ResourceSpec
 from ...client.shared.acquire_options import NO_NAME, parse_acquire_options
 from ...client.shared.functions import ensure_finished, is_coroutine_function, prepare_decorator
+from ...client.shared.lease import BaseLease
 from ...client.sync import default_client
 from ...client.sync.lease import Lease
 from ...client.sync.task_id import current_task_id
 from ...core.wire.resources import Resource
 from ...fencing.driver_errors import translate_contention
+from ..borrowed_leases import advising_to_borrow
 from ..fences import Fences
 from ..transactions import TransactionLeases, exclusive_resources
 from .connection import DbApiConnection, guard_for
@@ -36,7 +39,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def locked_transaction(
-    name: ResourceSpec | Callable[..., ResourceSpec],
+    name: ResourceSpec | Lease | AsyncLease | Callable[..., ResourceSpec | Lease | AsyncLease],
     *,
     using: str | None = None,
     ttl: Duration | None = 30.0,
@@ -48,6 +51,10 @@ def locked_transaction(
 
     Use it in a `with` statement, which returns the lease, or as a decorator. Read the data that the lock protects
     inside the block. If the lease is lost before the block ends, the block is rolled back and raises LeaseLost.
+
+    Given an exclusive lease instead of a name, this fences the transaction with it, and neither acquires nor releases
+    it, so `ttl` and `timeout` do not apply. The outermost transaction must commit while the lease is held and
+    exclusive. A takeover by ticket keeps the token, and so is not fenced. MariaDB and MySQL refuse a lease.
 
     `on_commit` callbacks run after the release. A transaction may lock a name again, or a child after its parent.
     Nested blocks for several databases share the lease, but commit separately, and each only once. Two kinds of query
@@ -62,8 +69,8 @@ def locked_transaction(
     other differences between databases, see `lessor.adapters.sqlalchemy.lock_transaction`.
 
     Args:
-        name: a name, a path, or a list of `lessor.write(...)`. All writers of the data must use the same name. In a
-            decorator, this may be a function that takes some or all of the decorated function's arguments.
+        name: a name, a path, a list of `lessor.write(...)`, or a lease. All writers of the data must use the same name.
+            In a decorator, this may be a function that takes some or all of the decorated function's arguments.
         using: the alias of the database that the lock protects. For several databases, nest one block for each.
         ttl: see `Client.acquire`.
         timeout: how long to wait for the lock. None waits forever.
@@ -87,9 +94,9 @@ def locked_transaction(
             account.save()
         ```
     """
-    target = name if callable(name) else exclusive_resources(name)
+    target = name if callable(name) or isinstance(name, BaseLease) else exclusive_resources(name)
     # Invalid arguments must fail here, not when the block is entered.
-    parse_acquire_options(NO_NAME if callable(target) else target, ttl, timeout, allow_async=False)
+    parse_acquire_options(target if isinstance(target, tuple) else NO_NAME, ttl, timeout, allow_async=False)
     return LockedTransaction(target, using or DEFAULT_DB_ALIAS, ttl, timeout, savepoint=savepoint, durable=durable)
 
 
@@ -108,7 +115,7 @@ class LockedTransaction:
 
     def __init__(
         self,
-        name: tuple[Resource, ...] | Callable[..., ResourceSpec],
+        name: tuple[Resource, ...] | BaseLease | Callable[..., ResourceSpec | BaseLease],
         using: str,
         ttl: Duration | None,
         wait: Duration | None,
@@ -147,13 +154,15 @@ class LockedTransaction:
             raise BadRequest(
                 "Django's transactions are not asynchronous; decorate a plain function, and call it with sync_to_async"
             )
-        target = self._name if callable(self._name) else [each.path for each in self._name]
+        paths = [each.path for each in self._name] if isinstance(self._name, tuple) else []
+        target = self._name if callable(self._name) else paths
         name_of = prepare_decorator(function, target, allow_async=False) or self._name
         options = self._options
 
         @functools.wraps(function)
         def wrapper(*args: Any, **kwargs: Any) -> Any:
-            with _block(exclusive_resources(name_of(args, kwargs)) if callable(name_of) else name_of, options):
+            name = name_of(args, kwargs) if callable(name_of) else name_of
+            with _block(name if isinstance(name, BaseLease) else exclusive_resources(name), options):
                 return ensure_finished(function, function(*args, **kwargs))
 
         return cast("F", wrapper)
@@ -178,7 +187,11 @@ class LockedTransaction:
 
 
 @contextmanager
-def _block(resources: tuple[Resource, ...], options: _Options) -> Iterator[Lease]:
+def _block(target: tuple[Resource, ...] | BaseLease, options: _Options) -> Iterator[Lease]:
+    # An asyncio lease passes for a blocking one, because it is never released here.
+    resources, given = (
+        (target, None) if isinstance(target, tuple) else (exclusive_resources(target), cast("Lease", target))
+    )
     connection = connections[options.using]
     hooks = _find_hooks(connection) or _ConnectionHooks(connection)
     connection.ensure_connection()  # in an event loop, this raises before the wait for the lock can block it
@@ -193,10 +206,11 @@ def _block(resources: tuple[Resource, ...], options: _Options) -> Iterator[Lease
             if begins_first:
                 stack.enter_context(hooks.atomic(options))
             acquired = None
-            if missing := hooks.leases.find_missing(resources):
+            if given is None and (missing := hooks.leases.find_missing(resources)):
                 reserve_server(connection)
-                acquired = default_client.acquire(missing, options.ttl, options.wait)
-            with hooks.leases.sharing(id(connection), resources, acquired) as pairs:
+                with advising_to_borrow(missing):
+                    acquired = default_client.acquire(missing, options.ttl, options.wait)
+            with hooks.leases.sharing(id(connection), resources, acquired, given) as pairs:
                 if not begins_first:
                     with translate_contention(pairs[0][1].name):  # BEGIN IMMEDIATE waits for the write lock
                         stack.enter_context(hooks.atomic(options))

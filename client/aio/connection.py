@@ -5,7 +5,7 @@ import inspect
 import os
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from ...core.wire.commands import Cancel, ClaimRequest, Complete, CompleteLate, Release
 from ...platforms import native
 from ..clock import now_ms
-from ..errors import ClientClosed, LessorError
+from ..errors import BadRequest, ClientClosed, LessorError, Unavailable
 from ..runtime.process import check_fork, retain_for_parent
 from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer, retire_when_collected
 from ..sansio.protocol import Protocol
@@ -115,6 +115,21 @@ class AsyncConnection(BaseConnection):
         else:
             self._steps.append(step)
             call_soon(self._engine.loop, self._run_steps)
+
+    def run_from_thread(self, query: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Run a query in this client's event loop, and block the calling thread until it has finished."""
+        engine = self._engine
+        if engine is None or is_current_loop(engine.loop) or not engine.loop.is_running():
+            raise BadRequest(
+                "blocking code can use a lease from lessor.aio only while its event loop runs in another thread; call "
+                "that code with asyncio.to_thread or sync_to_async"
+            )
+        future = asyncio.run_coroutine_threadsafe(query(), engine.loop)
+        try:
+            return future.result(2 * self.request_timeout_ms / 1000)  # the query's own timeout explains more
+        except TimeoutError:
+            future.cancel()
+            raise Unavailable("the event loop of the lease is blocked or has stopped", indefinite=False) from None
 
     def _run_steps(self) -> None:
         while self._steps:

@@ -25,7 +25,7 @@ from ..shared.completion import Completion
 from ..shared.fingerprints import hash_fingerprint
 from ..shared.functions import prepare_decorator
 from ..shared.name_function import NameFunction
-from ..shared.once import OnceOptions, ensure_done, log
+from ..shared.once import OnceOptions, TransactionWatch, ensure_done, log
 from ..shared.origins import get_origin
 from ..shared.recipes import SKIPPED, Skipped
 from ..shared.stored_results import decode_result, encode_result, fetch_result, find_other_origin
@@ -127,7 +127,8 @@ def once(
         BadRequest: an argument is invalid, or the function returned an exception or unfinished work, such as a future.
 
     Warns:
-        RuntimeWarning: with `replay`, the result cannot be stored, or it comes from a different function.
+        RuntimeWarning: a transaction that the function has locked is still open. Or, with `replay`, the result cannot
+            be stored, or it comes from a different function.
 
     >>> async def example(client):
     ...     @lessor.aio.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=40)
@@ -216,8 +217,9 @@ class _Once:
             cancel_on_loss=self._cancel_on_loss,  # asyncio only
         )
         async with lock as lease:
-            # An inner `singleton` returns SKIPPED if it has not run the work.
-            return await lease._run_and_mark(work, completion, unless=SKIPPED)  # noqa: SLF001 - package-private
+            with TransactionWatch():
+                # An inner `singleton` returns SKIPPED if it has not run the work.
+                return await lease._run_and_mark(work, completion, unless=SKIPPED)  # noqa: SLF001 - package-private
 
 
 class _ReadingOnce(_Once):

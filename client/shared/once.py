@@ -2,11 +2,14 @@
 
 import logging
 from collections.abc import Callable
+from contextlib import suppress
+from contextvars import ContextVar
 from dataclasses import replace
 from typing import TypeVar
 
 from ...core.errors import BadRequest
 from ...core.wire.commands import Claim
+from ..caller_warnings import warn_caller
 from .acquire_options import AcquireOptions
 from .functions import ensure_finished
 
@@ -14,6 +17,9 @@ log = logging.getLogger("lessor.client.lock")
 
 L = TypeVar("L")
 T = TypeVar("T")
+
+_transactions: ContextVar[set[Callable[[], bool]]] = ContextVar("lessor_once_transactions")
+"""For each transaction that the work in progress has locked, a test of whether it is still open."""
 
 
 class OnceOptions(AcquireOptions[L]):
@@ -39,3 +45,34 @@ def ensure_done(function: Callable[..., object], result: T) -> T:
             "as done; wait for it or consume it inside the function"
         )
     return ensure_finished(function, result)
+
+
+def report_transaction(is_open: Callable[[], bool]) -> None:
+    """Tell the enclosing call of `once`, if there is one, that its work has locked a transaction."""
+    if (transactions := _transactions.get(None)) is not None:
+        transactions.difference_update([earlier for earlier in list(transactions) if not earlier()])
+        transactions.add(is_open)
+
+
+class TransactionWatch:
+    """Warns if its block succeeds while a transaction that it has locked can still be rolled back.
+
+    It is a class because `contextmanager` modifies the work's exception, which may be a frozen dataclass.
+    """
+
+    def __enter__(self) -> None:
+        self._transactions: set[Callable[[], bool]] = set()
+        self._token = _transactions.set(self._transactions)
+
+    def __exit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
+        with suppress(ValueError):  # an abandoned coroutine is closed in another context
+            _transactions.reset(self._token)
+        if exc_type is None and True in [is_open() for is_open in list(self._transactions)]:
+            try:
+                warn_caller(
+                    "a function under once has returned while a transaction that it locked is still open, so a "
+                    "rollback would undo work that is marked as done; begin and commit the transaction inside the "
+                    "function"
+                )
+            except RuntimeWarning as warning:  # warnings are errors, and this one would cause that very rollback
+                log.warning("%s", warning)

@@ -42,7 +42,7 @@ class Holder(typing.Protocol):
 
 
 @typing.runtime_checkable
-class _Block(typing.Protocol):
+class _Block(Holder, typing.Protocol):
     """A holder that may belong to a suspended task."""
 
     @property
@@ -94,6 +94,12 @@ def find_enclosing(task_id: int, namespace: str, wait_ms: int) -> "EnclosingLeas
     return EnclosingLeases(leases, stalled) if leases or stalled else None
 
 
+def list_block_leases() -> list[OwnLease]:
+    """Return the leases of the locks whose blocks the caller is in."""
+    holders = [ref() for caller_id in list_caller_ids() for ref in _registry.holders.get(caller_id, ())]
+    return [lease for holder in holders if isinstance(holder, _Block) for lease in holder.blocking_leases()]
+
+
 class EnclosingLeases:
     """The leases that a task holds while it waits for another, and those of the tasks that its wait would stall."""
 
@@ -133,7 +139,7 @@ class EnclosingLeases:
 
     def _list_held(self, protocol: Protocol, *, skip_stalled: bool = False) -> list[Resource]:
         leases = [lease for lease in self._leases if not (skip_stalled and lease in self._stalled)]
-        leases = [lease for lease in leases if lease.held and _is_same_party(lease._protocol, protocol)]  # noqa: SLF001 - package-private
+        leases = [lease for lease in leases if lease.held and is_same_party(lease._protocol, protocol)]  # noqa: SLF001 - package-private
         return [resource for lease in leases for resource in lease.resources]
 
     def _make_error(self, wanted: str, held: Resource, detail: str = "") -> LockMisused:
@@ -146,7 +152,7 @@ class EnclosingLeases:
         )
 
 
-def _is_same_party(left: Protocol, right: Protocol) -> bool:
+def is_same_party(left: Protocol, right: Protocol) -> bool:
     """Return whether two clients act for one caller. With two explicit ones, a program plays both sides on purpose."""
     if left is not right and left not in default_protocols and right not in default_protocols:
         return False

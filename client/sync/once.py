@@ -26,7 +26,7 @@ from ..shared.completion import Completion
 from ..shared.fingerprints import hash_fingerprint
 from ..shared.functions import prepare_decorator
 from ..shared.name_function import NameFunction
-from ..shared.once import OnceOptions, ensure_done, log
+from ..shared.once import OnceOptions, TransactionWatch, ensure_done, log
 from ..shared.origins import get_origin
 from ..shared.recipes import SKIPPED, Skipped
 from ..shared.stored_results import decode_result, encode_result, fetch_result, find_other_origin
@@ -125,7 +125,8 @@ def once(
         BadRequest: an argument is invalid, or the function returned an exception or unfinished work, such as a future.
 
     Warns:
-        RuntimeWarning: with `replay`, the result cannot be stored, or it comes from a different function.
+        RuntimeWarning: a transaction that the function has locked is still open. Or, with `replay`, the result cannot
+            be stored, or it comes from a different function.
 
     >>> @lessor.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=40)
     ... def handle(event_id):
@@ -200,8 +201,9 @@ class _Once:
         completion = completion or Completion(options.keep_ms)
         lock = Lock(self._client, options)
         with lock as lease:
-            # An inner `singleton` returns SKIPPED if it has not run the work.
-            return lease._run_and_mark(work, completion, unless=SKIPPED)  # noqa: SLF001 - package-private
+            with TransactionWatch():
+                # An inner `singleton` returns SKIPPED if it has not run the work.
+                return lease._run_and_mark(work, completion, unless=SKIPPED)  # noqa: SLF001 - package-private
 
 
 class _ReadingOnce(_Once):

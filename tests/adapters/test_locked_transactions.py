@@ -1,7 +1,6 @@
 """What a locked transaction guarantees, for each framework, driver, database and isolation level."""
 
 import threading
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -9,74 +8,20 @@ import pytest
 import lessor
 from lessor.adapters.fences import Fences, make_guard
 from lessor.adapters.transactions import TransactionLeases
-from lessor.fencing import GuardBusy, SqlGuard, StaleSnapshot, StaleToken, resource_of
+from lessor.fencing import StaleSnapshot, StaleToken, resource_of
 from lessor.fencing.confirm import confirm
 from lessor.fencing.paths import Fence
 
 from ..support import databases
 from ..support.names import UNICODE_NAME
-from ..support.tiers import database_tier, mostly_slow
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
-from .stacks import open_stack
-
-NAME = ("account", 1)
-STACKS = [
-    ("sqlite", None, "django session+pysqlite connection+pysqlite session+aiosqlite"),
-    ("postgresql", None, "django session+psycopg session+psycopg2 session+asyncpg connection+psycopg_async"),
-    ("postgresql", "REPEATABLE READ", "connection+psycopg2"),
-    ("postgresql", "SERIALIZABLE", "django session+psycopg session+asyncpg"),
-    ("mariadb", None, "django session+pymysql connection+aiomysql"),
-    ("mariadb", "REPEATABLE READ", "django"),
-    ("mariadb", "SERIALIZABLE", "django session+pymysql"),
-    ("mysql", None, "django session+pymysql"),
-]
+from .sites import NAME, STACKS, make_site, site_cases
 
 
-class Site:
-    def __init__(self, database, stack, isolation):
-        self.database, self.stack, self.isolation = database, stack, isolation
-        self.guard = getattr(SqlGuard, database.kind.replace("mysql", "mariadb"))()
-
-    def open(self):
-        return closing(open_stack(self.stack, self.database, self.isolation))
-
-    def deposit(self, name=NAME):
-        """Add 1 in another thread, retrying as the documentation says."""
-
-        def run():
-            with self.open() as transaction:
-                while True:
-                    try:
-                        transaction.lock(name)
-                    except GuardBusy:
-                        transaction.rollback()
-                    else:
-                        transaction.write(transaction.read() + 1)
-                        return transaction.commit()
-
-        pool = ThreadPoolExecutor(1)
-        future = pool.submit(run)
-        pool.shutdown(wait=False)
-        return future
-
-    def prune(self):
-        with closing(self.database.connect()) as connection:
-            return self.guard.prune(connection, keep=0)
-
-
-@pytest.fixture(
-    params=[
-        pytest.param((kind, isolation, stack), id=f"{kind}-{isolation}-{stack}", marks=database_tier(kind, stack))
-        for kind, isolation, stacks in STACKS
-        for stack in stacks.split()
-    ]
-)
+@pytest.fixture(params=site_cases(STACKS))
 def site(request, observer):
-    kind, isolation, stack = request.param
-    site = Site(databases.create(kind, request), stack, isolation)
-    with site.open() as transaction:
-        transaction.migrate()
-    return site
+    return make_site(request)
 
 
 @pytest.fixture

@@ -1,0 +1,298 @@
+"""Transactions under a lease that the caller already holds. Successors lock by name, which works as in 0.9.0."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from functools import partial
+
+import pytest
+
+import lessor
+from lessor.fencing import SqlGuard, StaleSnapshot, StaleToken
+
+from ..docs.manual import example
+from ..support.tiers import mostly_slow
+from ..support.waiting import until
+from .sites import NAME, STACKS, make_site, site_cases
+from .stacks import open_stack
+
+RELATIVES = [(NAME, NAME), ("account", NAME), (NAME, "account")]
+
+
+def on(*stacks):
+    return pytest.mark.parametrize("site", site_cases(stacks), indirect=True)
+
+
+ON_POSTGRESQL = on(*[stack for stack in STACKS if stack[0] == "postgresql"])
+READ_COMMITTED = on(("postgresql", None, "django session+asyncpg"))
+EACH_API = on(("sqlite", None, "django session+pysqlite session+aiosqlite"))
+DJANGO = on(("sqlite", None, "django"))
+
+
+@pytest.fixture(params=site_cases([stack for stack in STACKS if stack[0] in ("sqlite", "postgresql")]))
+def site(request, observer):
+    return make_site(request)
+
+
+@pytest.fixture
+def job(site):
+    with site.open() as transaction:
+        yield transaction
+
+
+@pytest.fixture
+def lease(observer):
+    return observer.acquire(NAME, ttl=600)
+
+
+def commit_batch(transaction, lease):
+    try:
+        assert transaction.lock(lease) is lease
+        transaction.write(transaction.read() + 10)
+        transaction.commit()
+    finally:
+        transaction.rollback()
+
+
+def lose_unnoticed(observer, lease):
+    """As when a process is paused just after it has checked its deadline."""
+    lease.remaining = lambda: 600
+    observer.break_lease(lease.token, "stands for a pause")
+
+
+@contextmanager
+def successor_on(site, isolation=None):
+    with closing(open_stack("connection+psycopg", site.database, isolation)) as successor:
+        yield successor
+
+
+# --- successors ------------------------------------------------------------------------------------------------------
+
+
+@READ_COMMITTED
+@pytest.mark.parametrize(("name", "other"), RELATIVES)
+def test_a_second_commit_cannot_hide_behind_a_successors_savepoint(site, job, observer, name, other):
+    commit_batch(job, lease := observer.acquire(name, ttl=600))
+    lose_unnoticed(observer, lease)
+    with successor_on(site) as successor:
+        _, balance = successor.roll_back_savepoint(lambda: (successor.lock(other, ttl=600), successor.read()))
+        with pytest.raises(StaleToken):
+            commit_batch(job, lease)
+        successor.write(balance + 1)
+        successor.commit()
+    assert site.database.balance() == 11
+
+
+@ON_POSTGRESQL
+def test_a_batch_locks_its_fence_again_after_a_savepoint(site, job, lease):
+    commit_batch(job, lease)
+    job.roll_back_savepoint(lambda: job.lock(lease))
+    free, select = [], "SELECT token FROM lessor_fencing WHERE token > 0 FOR UPDATE SKIP LOCKED"
+    job.before_commit(lambda: free.append(site.database.run(select)))
+    job.commit()
+    assert free == [[]]
+
+
+@READ_COMMITTED
+def test_a_batch_notices_a_predecessor_that_commits_after_its_savepoint(site, job, observer):
+    with successor_on(site) as old:
+        lose_unnoticed(observer, old.roll_back_savepoint(lambda: old.lock(NAME, ttl=600)))
+        lease = observer.acquire(NAME, ttl=600)
+        _, balance = job.roll_back_savepoint(lambda: (job.lock(lease), job.read()))
+        old.write(old.read() + 1)
+        old.commit()
+    job.write(balance + 10)
+    with pytest.raises(StaleSnapshot):
+        job.commit()
+
+
+@on(("postgresql", None, "django"))
+@pytest.mark.parametrize(
+    ("isolation", "name", "other"),
+    [("REPEATABLE READ", *pair) for pair in RELATIVES] + [("SERIALIZABLE", *pair) for pair in RELATIVES[:2]],
+)
+@pytest.mark.parametrize("during_pruning", [False, True])
+def test_a_snapshot_between_two_commits_is_refused(
+    site, job, observer, monkeypatch, *, isolation, name, other, during_pruning
+):
+    """Under SERIALIZABLE, a parent does not check its children, whichever way they were locked."""
+    commit_batch(job, lease := observer.acquire(name, ttl=600))
+    delete_rows = SqlGuard._delete_rows
+
+    def commit_again():
+        assert successor.read() == 10
+        commit_batch(job, lease)
+
+    def delete_late(*arguments):
+        commit_again()
+        return delete_rows(*arguments)
+
+    with successor_on(site, isolation) as successor, monkeypatch.context() as patch:
+        patch.setattr(SqlGuard, "_delete_rows", delete_late)
+        assert not (site.prune if during_pruning else commit_again)()
+        lease.release()
+        with pytest.raises(StaleSnapshot):
+            successor.lock(other, ttl=600)
+
+
+@pytest.mark.slow
+def test_a_superseded_batch_commits_before_the_successor_reads(site, job, observer, lease):
+    successors = []
+
+    def supersede():
+        lose_unnoticed(observer, lease)
+        successors.append(site.deposit())
+        until(lambda: observer.leases() or successors[0].done(), "the successor has the lock")
+
+    commit_batch(job, lease)
+    job.before_commit(supersede)
+    commit_batch(job, lease)
+    successors[0].result(60)
+    for _ in ("with its row", "pruned"):
+        with pytest.raises(StaleToken):
+            job.lock(lease)
+        job.rollback()
+        site.prune()
+    assert site.database.balance() == 21
+
+
+# --- the lease -------------------------------------------------------------------------------------------------------
+
+
+def test_the_lease_outlasts_commits_rollbacks_and_pruning(site, job, observer, lease):
+    commit_batch(job, lease)
+    job.lock(lease)
+    job.rollback()
+    site.deposit("newer").result(60)
+    assert site.prune() == 2
+    commit_batch(job, lease)
+    commit_batch(job, lease)
+    assert (site.database.balance(), [view.token for view in observer.leases()]) == (31, [lease.token])
+
+
+@on(("sqlite", None, "django session+aiosqlite"), ("postgresql", None, "django session+psycopg"))
+@pytest.mark.parametrize("end", mostly_slow(["unnoticed", "lost", "released", "shared"]))
+def test_a_commit_fails_without_the_lease(site, job, observer, lease, end):
+    job.lock(lease)
+    job.write(job.read() + 1)
+    action, error = {
+        "unnoticed": (lambda: lose_unnoticed(observer, lease), StaleToken),
+        "lost": (
+            lambda: (observer.break_lease(lease.token, "x"), lease.lost.wait(), lease.release()),
+            lessor.LeaseLost,
+        ),
+        "released": (lease.release, lessor.LockMisused),
+        "shared": (lease.share, lessor.LockMisused),
+    }[end]
+    action()
+    with pytest.raises(error):
+        job.commit()
+    assert site.database.balance() == 0
+
+
+@EACH_API
+def test_only_exclusive_leases_are_accepted(site, job, observer):
+    for resources in (lessor.read("a"), lessor.units("a", 1, 1), [lessor.write("a"), lessor.read("b")]):
+        with observer.lock(resources) as lease, pytest.raises(lessor.BadRequest, match="exclusive"):
+            job.lock(lease)
+    with observer.lock_any(["a", "b", "c"], count=2) as lease:
+        commit_batch(job, lease)
+    assert site.database.run("SELECT token FROM lessor_fencing WHERE token > 0") == [(lease.token,)] * 2
+    commit_batch(job, observer.election("leader").campaign().lease)
+
+
+@on(("mariadb", None, "django session+pymysql"), ("mysql", None, "django"))
+def test_innodb_refuses_a_lease(job, lease):
+    with pytest.raises(lessor.BadRequest, match="PostgreSQL or SQLite"):
+        commit_batch(job, lease)
+    assert lease.held
+
+
+@EACH_API
+def test_a_batch_may_lock_the_same_name_or_a_child(job, observer, lease):
+    for _ in range(2):
+        job.lock(lease)
+        assert job.lock(NAME, timeout=0) is job.lock((*NAME, "row"), timeout=0) is lease
+        assert job.lock(own := job.lock("other", ttl=600)) is own
+        job.commit()
+    assert [view.token for view in observer.leases()] == [lease.token]
+
+
+@EACH_API
+def test_a_lease_of_another_namespace_does_not_stand_in_for_a_name(job, node, observer):
+    with lessor.connect(node.endpoints, observer.namespace + "2") as other, other.lock(NAME) as lease:
+        job.lock(lease)
+        assert job.lock(NAME).namespace == observer.namespace
+        assert job.lock(lease) is lease
+
+
+@EACH_API
+@pytest.mark.parametrize(("timeout", "error"), [(None, lessor.LockMisused), (0, lessor.AcquireTimeout)])
+def test_the_name_of_an_enclosing_lock_is_answered_with_advice(job, observer, timeout, error):
+    with lessor.lock(NAME), pytest.raises(error, match="pass its lease"):
+        job.lock(NAME, timeout=timeout)
+    with lessor.lock(lessor.read(*NAME)), pytest.raises(error) as caught:
+        job.lock(NAME, timeout=timeout)
+    assert "pass its lease" not in str(caught.value)
+
+
+@DJANGO
+def test_a_decorator_takes_a_lease(site, job, lease):
+    from lessor.adapters.django import locked_transaction
+
+    for target in (lease, lambda held: held):
+        locked_transaction(target, using=job.alias)(lambda held: job.write(job.read() + 1))(lease)
+    assert (site.database.balance(), lease.held) == (2, True)
+
+
+@on(("sqlite", None, "django"), ("postgresql", None, "django"))
+def test_the_guides_import_is_finished_by_its_successor(site, job, observer):
+    exec(example("# importer.py").text, names := {})
+    names["locked_transaction"], begun = partial(names["locked_transaction"], using=job.alias), []
+
+    def import_next_batch():
+        begun.append(done := job.read())
+        job.write(done + 1)
+        if len(begun) == 3:
+            observer.break_lease(observer.leases()[0].token, "stands for a pause")
+        return done < 4
+
+    with pytest.raises((lessor.LeaseLost, StaleToken)):
+        names["run_import"](7, import_next_batch)
+    names["run_import"](7, import_next_batch)
+    assert (begun, site.database.balance()) == ([0, 1, 2, 2, 3, 4], 5)
+
+
+# --- leases of the asyncio client ------------------------------------------------------------------------------------
+
+
+@on(("sqlite", None, "session+aiosqlite"), ("postgresql", None, "session+asyncpg"))
+def test_an_asyncio_lease_fences_an_asyncio_session(site, job, observer):
+    commit_batch(job, lease := job._wait(lessor.aio.default_client().acquire(NAME, ttl=600)))
+    commit_batch(job, lease)
+    lose_unnoticed(observer, lease)
+    with pytest.raises(StaleToken):
+        commit_batch(job, lease)
+    assert site.database.balance() == 20
+
+
+@on(("sqlite", None, "django session+pysqlite"))
+def test_an_asyncio_lease_fences_a_thread_but_does_not_block_its_loop(site, observer, monkeypatch):
+    monkeypatch.setenv("DJANGO_ALLOW_ASYNC_UNSAFE", "1")
+
+    def work(lease):
+        with site.open() as job:
+            commit_batch(job, lease)
+
+    async def main():
+        lease, loop = await lessor.aio.default_client().acquire(NAME, ttl=600), asyncio.get_running_loop()
+        with ThreadPoolExecutor(1) as pool:
+            await loop.run_in_executor(pool, work, lease)
+            with pytest.raises(lessor.BadRequest, match="event loop"):
+                work(lease)
+            lose_unnoticed(observer, lease)
+            with pytest.raises(StaleToken):
+                await loop.run_in_executor(pool, work, lease)
+
+    asyncio.run(main())
+    assert site.database.balance() == 10
