@@ -101,6 +101,34 @@ def once(
     A database transaction must begin and end inside the function, or a rollback could undo work that is marked as
     done. lessor's Django app checks that.
 
+    A new event takes two requests to the service, and a duplicate takes one. With `replay` or `fingerprint`, a
+    duplicate takes two, or three for a result of over a kilobyte.
+
+    After a lost lock, an outage or a running duplicate can be in the way of the mark. The client keeps trying in the
+    background until it is closed, and logs a warning if the quota has filled up by then. If both calls succeed, later
+    duplicates get the result of the one that set the mark.
+
+    A fingerprint may contain these values:
+
+    - None, booleans, strings, bytes and UUIDs, which match an equal value of the same type.
+    - Integers, floats and Decimals, of which `10`, `10.0` and `Decimal("10.00")` all match.
+    - Dates and times, which match if their ISO 8601 text does, and enums, which stand for their values.
+    - Lists and tuples, whose order matters, and dicts and sets, whose order does not.
+
+    A mark or a call without a fingerprint matches any other. Only a success records its fingerprint, so a changed
+    request waits for a first call that is still running, and runs if that call fails.
+
+    A result records the module and name of its function. Another function that gets it only warns, so that retries
+    still get their results after a deploy renames a function. If warnings are errors, that call raises, but a call that
+    cannot store its own result never does. The warning cannot tell these apart:
+
+    - Functions with the same qualified name, such as two lambdas, the closures of one factory, or an inherited method.
+    - Callable objects of one class that have no name of their own, such as the results of `async_to_sync`.
+    - Scripts with the same file name, or `main.py` and a module called `main`. A script's directory is ignored, because
+      it often changes with each deploy. Under `python -m`, the module's full name counts.
+
+    A script that also runs under another file name, such as through a symbolic link, warns about its own results.
+
     Args:
         name: a name, a path, or a function that computes one from some or all of the decorated function's arguments.
         keep: how long to remember a success, at most 366 days.
