@@ -101,7 +101,7 @@ def check_decorated(function: Callable[..., object], *, allow_async: bool, holds
         raise BadRequest(
             f"{name} is not a plain function, so its body would run after the lease is released; decorate a function "
             "that consumes it before returning, which a view with a streamed response does not, or for a lock in a "
-            f"generator, use `{block}`"
+            f"generator, use `{block}`; FastAPI does not close an abandoned stream, so lock in a dependency there"
         )
     if allow_async and not is_async:
         raise BadRequest(

@@ -1,6 +1,6 @@
 """Runs recipes of the cookbook in three processes each, against a real server with a secret.
 
-Only the durations of a recipe are changed. `speed_up` divides them by `SPEED`, after the replacements in `DURATIONS`.
+Only the durations of a recipe are changed. `speed_up` divides them by `SPEED`.
 """
 
 import http.client
@@ -34,15 +34,6 @@ MINUTE_S = 60 / SPEED
 WORKERS = 3
 POLL_S = 0.25
 HOST = "127.0.0.1"
-
-DURATIONS = {
-    # A busy machine would lose most leases of half a second, and the promises say nothing about those.
-    "ttl=10, timeout=20": "ttl=30, timeout=40",
-    # `speed_up` sees neither a default TTL nor a window other than a minute.
-    'keep="3d"': 'keep="3d", ttl=30',
-    'lock(("exporting", store)': 'lock(("exporting", store), ttl=30',
-    'per="63s"': f"per={63 / SPEED}",
-}
 
 EXPECTED_ERRORS = {
     "Retry",
@@ -149,8 +140,6 @@ class Site:
                 if block.file_name or block.language == "crontab":
                     text = block.text.replace(*recipe.edit) if recipe.edit else block.text
                     assert not recipe.edit or text != block.text, "the mistake no longer fits the recipe"
-                    for written, replacement in DURATIONS.items():
-                        text = text.replace(written, replacement)
                     files[block.file_name or "crontab"] = speed_up(text, SPEED)
                 else:
                     self._commands += commands_of(block).splitlines()

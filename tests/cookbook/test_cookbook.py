@@ -61,7 +61,7 @@ AREAS = {
 RECIPES = {recipe.driver: recipe for area in AREAS.values() for recipe in area}
 
 MISTAKES = [
-    replace(RECIPES["flask"], edit=('with lessor.lock(("cart", cart_id), ttl=10, timeout=20):', "if True:")),
+    replace(RECIPES["flask"], edit=('with lessor.lock(("cart", cart_id), timeout=40):', "if True:")),
     replace(RECIPES["scheduler"], edit=('every="1m"', "timeout=40")),
     replace(RECIPES["oauth"], edit=("token = shop.load_token(account)  # another", "# another")),
     replace(RECIPES["webhook"], edit=('keep="3d"', "keep=0.1")),

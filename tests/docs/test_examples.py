@@ -8,9 +8,13 @@ An example that prints must be followed by an `output` block. `output.matches` s
 
 import re
 import sqlite3
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from datetime import datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -76,6 +80,38 @@ def test_outage_examples_fail_skip_and_carry_on(names: dict[str, Any]) -> None:
     assert manual.run([skip, carry_on], names, "") == {skip: "", carry_on: "rendering\n"}
     with pytest.raises((lessor.Unavailable, lessor.AcquireTimeout)):
         manual.run([fail], names, "")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("trouble", ["gap", "loss"])
+def test_the_deadline_loop_finishes_under_a_new_lease(names: dict[str, Any], trouble: str) -> None:
+    sent: list[tuple[int, int]] = []
+
+    def send(_: str, invoice: int) -> None:
+        lease = names["lease"]
+        sent.append((invoice, lease.token))
+        if len(sent) == 1 and trouble == "gap":
+            times = [lease.expire_time_with_safety_gap(0) + timedelta(hours=1)]  # beyond any renewal
+            names["datetime"] = SimpleNamespace(now=lambda zone: times.pop() if times else datetime.now(zone))
+        elif len(sent) == 1:
+            names["client"].break_lease(lease.token, "test")
+            assert lease.lost.wait(60)
+
+    names["print"] = send
+    manual.run([example("< lease.expire_time_with_safety_gap")], names, "")
+    invoices, tokens = zip(*sent, strict=True)
+    assert invoices == (41, 42, 43)
+    assert tokens[0] < tokens[1] == tokens[2]
+
+
+@pytest.mark.slow
+def test_a_pause_holds_up_every_call_until_it_ends(names: dict[str, Any]) -> None:
+    run_page_of(example("def pause("), names)
+    names["geocode"] = lambda _: time.monotonic()
+    paused_at = time.monotonic()
+    names["pause"](1)
+    with ThreadPoolExecutor(5) as pool:
+        assert min(pool.map(names["geocode_after_pause"], range(5))) >= paused_at + 1
 
 
 @pytest.mark.slow

@@ -39,20 +39,29 @@ def download(port: int) -> Iterator[HTTPResponse]:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("kind", ["def", "async def"])
 @pytest.mark.parametrize("ending", ["finish", "fail", "disconnect"])
-def test_the_lock_is_held_until_the_stream_ends(ending: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_lock_is_held_until_the_stream_ends(
+    ending: str, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     may_end = threading.Event()
 
-    async def export_rows(_: str) -> AsyncIterator[str]:
+    def rows(_: str) -> Iterator[str]:
         while not may_end.is_set():
             yield "row\n"
-            await asyncio.to_thread(may_end.wait, 0.02)
+            may_end.wait(0.02)
         if ending == "fail":
             raise RuntimeError("the export failed")
 
+    async def async_rows(user: str) -> AsyncIterator[str]:
+        source = rows(user)
+        while row := await asyncio.to_thread(next, source, ""):
+            yield row
+
+    stream = rows("bob") if kind == "def" else async_rows("bob")  # kept, so the garbage collector cannot close it
     with provide_names(tmp_path, monkeypatch) as names:
         manual.run(runnable(manual.example("def lock_export").page), names, names["endpoints"])
-        names["export_rows"] = export_rows
+        as_printed, names["export_rows"] = names["export_rows"], lambda _: stream
         with serve(names["api"]) as port, names["client"].watch(("export", "bob")) as watch:
             with download(port) as first:
                 assert first.readline() == b"row\n"
@@ -63,3 +72,6 @@ def test_the_lock_is_held_until_the_stream_ends(ending: str, tmp_path: Path, mon
                     until(lambda: not names["client"].describe(("export", "bob")), "the lock is free")
             kinds = (watch.next(timeout=60).kind for _ in range(100))
             assert next(kind for kind in kinds if kind in ("released", "expired")) == "released"
+            names["export_rows"] = as_printed
+            with download(port) as third:
+                assert third.read() == b"bob,0\nbob,1\nbob,2\n"

@@ -23,11 +23,25 @@ from ..support.waiting import until
 STUB_APP = ROOT / "tests/support/orders.py"
 COOKBOOK = "docs/guides/cookbook.md"
 SOON_S = 60.0
+DEFAULT_TTL_S = 30
+VICTIM_TTL_S = 5
+"""For a worker that a test kills. Its survivors run the example as printed, with time to spare for a stall."""
+
+_TAKES_A_LEASE = re.compile(
+    r"(\b(?:lock|try_lock|lock_any|once|singleton|lock(?:ed)?_transaction)\((?:[^()]|\([^()]*\))+?),?\s*\)"
+)
+
+
+def with_ttl(text: str, seconds: int) -> str:
+    """Give a TTL to each lock in an example that leaves it to the default."""
+    text = re.sub(r"(lessor lock \S+) (?!.*--ttl)", rf"\1 --ttl {seconds}s ", text)
+    return _TAKES_A_LEASE.sub(lambda call: call[0] if "ttl=" in call[0] else f"{call[1]}, ttl={seconds})", text)
 
 
 def speed_up(text: str, factor: int) -> str:
     """Divide every duration in an example by `factor`, including the period of a job that runs every minute."""
-    duration = r"(\b(?:ttl|timeout|countdown|default_retry_delay)=|--ttl |sleep\()(\d+)"
+    text = with_ttl(text, DEFAULT_TTL_S)
+    duration = r"(\b(?:ttl|timeout|countdown|default_retry_delay)=|per=\"(?=\d+s)|--ttl |sleep\()(\d+)"
     text = re.sub(duration, lambda match: f"{match[1]}{int(match[2]) / factor:g}", text)
     text = re.sub(r"\b1m\b", f"{60 // factor}s", text)
     return text.replace('minute="*"', f'second="*/{60 // factor}"')

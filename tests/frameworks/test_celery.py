@@ -8,7 +8,7 @@ import pytest
 
 from ..docs.manual import example
 from ..support.waiting import until
-from .recipe import SOON_S, Recipe, speed_up
+from .recipe import SOON_S, VICTIM_TTL_S, Recipe, speed_up, with_ttl
 
 pytestmark = pytest.mark.deep
 
@@ -89,6 +89,20 @@ def test_a_task_that_is_redelivered_while_its_dead_worker_has_the_lock_runs(reci
     site.start(site.commands[-1])
     os.kill(site.wait_for_start(1).pid, signal.SIGKILL)
     site.wait_for_start(2)
+
+
+def test_a_burst_of_tasks_finishes_although_a_worker_is_killed(recipe: Callable[[str], Recipe]) -> None:
+    site = recipe("tasks.py")
+    site.write("tasks.py", with_ttl(example("# tasks.py\n").text, VICTIM_TTL_S))
+    site.write("celeryconfig.py", SETTINGS + "worker_concurrency = 3\nworker_prefetch_multiplier = 20\n")
+    (site.folder / "broker").mkdir()
+    site.commands.append("python -c 'import tasks; [tasks.import_day.delay(n // 3) for n in range(30)]'")
+    site.start(site.commands[-1])
+    worker = site.start(WORKER)
+    os.kill(site.wait_for_start(1).pid, signal.SIGKILL)
+    site.finish_work()
+    until(lambda: site.read_output(worker).count("succeeded in") >= 30, "every task succeeds")
+    assert {int(note.token) for note in site.notes("ended")} == set(range(10))
 
 
 def test_a_unique_job_stays_unique_in_a_retry_but_ends_with_its_worker(recipe: Callable[[str], Recipe]) -> None:

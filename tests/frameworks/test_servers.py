@@ -109,6 +109,19 @@ def test_gunicorn(site: Site, kind: str, workers: int, application: str) -> None
     site.check(site.serve_two_requests(), workers)
 
 
+@pytest.mark.parametrize("framework", ["flask", "django"])
+def test_a_wsgi_stream_releases_its_lock_when_the_caller_disconnects(site: Site, framework: str) -> None:
+    (site.folder / "streams.py").write_text(read_program(__file__, "streams.py"))
+    options = [f"--bind=fd://{site.listener.fileno()}", "--timeout=0"]
+    site.start(sys.executable, "-m", "gunicorn", *options, f"streams:{framework}_app")
+    for _ in range(2):
+        with socket.create_connection(site.listener.getsockname(), SOON_S) as caller, caller.makefile("rb") as lines:
+            caller.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            assert b"row\n" in lines
+            assert site.client.describe("export")
+        site.wait_for(lambda: not site.client.describe("export"), "the lock is free")
+
+
 @pytest.mark.parametrize(("workers", "threads"), [(2, 1), (1, 2)])
 def test_uwsgi(site: Site, workers: int, threads: int) -> None:
     from_pip = shutil.which("uwsgi", path=Path(sys.executable).parent)

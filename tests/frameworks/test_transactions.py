@@ -1,10 +1,13 @@
 """Runs the documented examples of locked transactions."""
 
+import re
+import signal
+
 import pytest
 from django.core.management import call_command
 
 from ..support.children import read_program
-from .recipe import SOON_S
+from .recipe import SOON_S, VICTIM_TTL_S, with_ttl
 
 DJANGO_MODELS = """
 from django.db import models
@@ -34,7 +37,7 @@ SQLALCHEMY_RUN = read_program(__file__, "run_sqlalchemy.py")
 
 def run(site, command, *variables):
     for path in site.folder.rglob("*.py"):  # the examples' own timeout would not outlast a stall
-        path.write_text(path.read_text().replace("timeout=10", "timeout=60"))
+        path.write_text(re.sub(r"timeout=\d+", "timeout=60", path.read_text()))
     site.commands.append(command)
     process = site.start(command, *variables)
     assert process.wait(SOON_S) == 0, site.read_output(process)
@@ -61,6 +64,36 @@ def test_the_django_examples_lose_no_deposit_and_repeat_no_payment(django_site):
     expected = "balance 100\n" + '201 {"balance": "70"}\n' * 2 + "422"
     assert expected in run(site, "python manage.py shell -c 'import run'", {"LESSOR_ENDPOINTS": url})
     assert {event.namespace for event in site.client.events(since=0).events if event.kind == "granted"} == {"shop"}
+
+
+def run_victim(site, file_name, command):
+    """Run a program that is killed in the middle of an example's work."""
+    as_printed = (site.folder / file_name).read_text()
+    site.write(file_name, with_ttl(as_printed, VICTIM_TTL_S))
+    site.commands.append(command)
+    victim = site.start(command)
+    assert victim.wait(SOON_S) == -signal.SIGKILL, site.read_output(victim)
+    site.write(file_name, as_printed)
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize(("module", "balance"), [("accounts", 150), ("webhooks", 5), ("checkout", -5)])
+def test_a_burst_in_django_finishes_after_a_killed_worker(django_site, module, balance):
+    site = django_site
+    site.write("shop/payments.py", "def charge(account_id, amount, *, idempotency_key): ...")
+    site.write("run.py", read_program(__file__, "django_burst.py"))
+    run_victim(site, f"shop/{module}.py", f"python manage.py shell -c 'import run; run.die_in(run.{module})'")
+    assert f"balance {balance}\n" in run(site, f"python manage.py shell -c 'import run; run.burst(run.{module})'")
+
+
+@pytest.mark.deep
+def test_a_burst_in_sqlalchemy_finishes_after_a_killed_worker(recipe):
+    site = recipe("bank_api.py")
+    engine = "create_async_engine('sqlite+aiosqlite:///bank.sqlite3')"
+    site.write("database.py", f"from sqlalchemy.ext.asyncio import create_async_engine\nengine = {engine}")
+    site.write("run.py", read_program(__file__, "sqlalchemy_burst.py"))
+    run_victim(site, "bank_api.py", "python run.py die")
+    assert "balance 300\n" in run(site, "python run.py burst")
 
 
 @pytest.mark.slow

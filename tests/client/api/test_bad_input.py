@@ -161,7 +161,7 @@ def test_the_asyncio_singleton_refuses_a_plain_function() -> None:
 
     with pytest.raises(BadRequest, match=r"job is not a coroutine function; for plain functions use"):
         recipes.aio.singleton("x")(job)  # type: ignore[arg-type]
-    with pytest.raises(BadRequest, match="in a generator, use `async with"):
+    with pytest.raises(BadRequest, match=r"in a generator, use `async with.*FastAPI.*dependency"):
         recipes.aio.singleton("x")(ticks)  # type: ignore[arg-type]
 
 
