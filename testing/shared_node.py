@@ -19,7 +19,7 @@ def share_node(config: pytest.Config) -> None:
     """Start a node for this test run. In every worker, `lessor.connect()` connects to it by default.
 
     Call this from `pytest_configure` in a conftest.py. If LESSOR_ENDPOINTS is already set, no node is started: the
-    tests use that service, and share their locks with other runs.
+    tests use that service, and share its locks and marks with all its other clients. pytest's output then says so.
 
     After this call, SIGTERM acts like Ctrl-C: every process tears down its fixtures, which releases their locks.
     """
@@ -34,6 +34,8 @@ def share_node(config: pytest.Config) -> None:
         os.environ.pop(KEY_VARIABLE, None)  # this node accepts only the secret, if there is one
         os.environ[ENDPOINTS_VARIABLE] = node.endpoints
         config.add_cleanup(partial(_stop_node, node))
+    elif not hasattr(config, "workerinput"):
+        config.pluginmanager.register(_ServiceNotice(os.environ[ENDPOINTS_VARIABLE]), "lessor-service-notice")
 
 
 def _restore_handler(handler: Any) -> None:
@@ -43,6 +45,23 @@ def _restore_handler(handler: Any) -> None:
 def _stop_node(node: Embedded) -> None:
     del os.environ[ENDPOINTS_VARIABLE]
     node.stop()
+
+
+class _ServiceNotice:
+    """Names the service that the tests use. A Python warning would fail the runs that choose it under `-W error`."""
+
+    def __init__(self, endpoints: str) -> None:
+        self._text = (
+            f"lessor: share_node started no node, because {ENDPOINTS_VARIABLE} is set. The tests use the real locks, "
+            f"jobs and rate limits at {endpoints}; to give them a node of their own, unset that variable"
+        )
+
+    def pytest_report_header(self) -> str:
+        return self._text
+
+    def pytest_terminal_summary(self, terminalreporter: Any) -> None:
+        """Repeat the notice, because the header is missing under `-q`, or if the conftest.py is loaded late."""
+        terminalreporter.write_line(self._text, yellow=True)
 
 
 class _SigtermHandler:

@@ -200,3 +200,14 @@ def test_cluster(clusters, lessor_cluster):
 """
     )
     assert counts == {"passed": 2}, output
+
+
+@pytest.mark.parametrize("is_set", [True, False])
+def test_share_node_names_a_service_that_it_has_not_started(project: Project, monkeypatch, is_set) -> None:
+    conftest = "from lessor.testing import share_node as pytest_configure"
+    (project.tests / "conftest.py").write_text(conftest, encoding="utf-8")
+    with running_node() as node:
+        monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints if is_set else "")
+        counts, output = project.run("def test_it(): pass", "-q")
+        assert counts == {"passed": 1}, output
+        assert ("LESSOR_ENDPOINTS" in output, node.endpoints in output) == (is_set, is_set)
