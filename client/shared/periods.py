@@ -9,6 +9,7 @@ from typing import Final
 
 from ...core import limits
 from ...core.value import frozen
+from ..runtime.process import register_fork_hook
 
 _UNITS_MS: Final = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
 _EPOCH: Final = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
@@ -29,6 +30,11 @@ that fires in the last moment of each period would never get its requests throug
 EARLY_MS_MAX: Final = 5000
 """How long a call may wait for the next period, unless a tenth of the period is shorter. It covers a worker whose clock
 is behind that of its scheduler, and it occupies that worker meanwhile."""
+
+early_calls: Final[dict[object, object]] = {}
+"""The one call in this process that waits for each job's next period, whichever client, API or decorator it uses."""
+
+register_fork_hook(early_calls.clear)
 
 
 @frozen

@@ -31,7 +31,7 @@ from ....core.wire.validation import check_operation
 from ...clock import now_ms
 from ...errors import ClusterTooOld, LessorError, Unavailable, expect
 from ...sansio.records import DEFAULT_TERMS, AcquireResult
-from ...shared.periods import Period, find_period
+from ...shared.periods import Period, early_calls, find_period
 from ...shared.recipes import MARKER_CHECK_INTERVAL_S, Deadline, cooldown_path
 from ...shared.unused_marks import UnusedMarks
 from ...shared.waiting import Wait
@@ -66,7 +66,7 @@ def make_marker_data() -> bytes:
 def choose_period(
     client: LeaseClient, jobs: Sequence[tuple[str, ...]], length_ms: int, deadline: Deadline
 ) -> tuple[Period, bool]:
-    """Return a call's period, and whether its run is known to have started. An early call waits for it to begin.
+    """Return a call's period, and whether its run is known to have started. One early call waits for it to begin.
 
     Call this before taking the job's lock. A host whose clock is behind would otherwise hold it for nothing, and a host
     that called at that moment would skip the next period's run.
@@ -77,9 +77,18 @@ def choose_period(
         return period, False
     if (wait_ms := period.find_early_wait_ms(called_ms, read_wall_ms(), min(ages_ms))) is None:
         return period, True
-    period, seconds = find_period(length_ms, period.end_ms), wait_ms / 1000
-    client._connection.sleep(seconds)  # noqa: SLF001 - package-private
+    # With the period in the key, a call that is stranded in a stopped event loop cannot affect later periods.
+    key = (frozenset(client._config.endpoints), client.namespace, tuple(jobs), period)  # noqa: SLF001 - package-private
+    call, seconds = object(), wait_ms / 1000
+    try:
+        if wait_ms and early_calls.setdefault(key, call) is not call:
+            return period, True
+        client._connection.sleep(seconds)  # noqa: SLF001 - package-private
+    finally:
+        if early_calls.get(key) is call:
+            del early_calls[key]
     deadline.postpone(seconds)
+    period = find_period(length_ms, period.end_ms)
     return period, bool(_list_run_ages(client, jobs, period, deadline))
 
 

@@ -1,6 +1,7 @@
 """`singleton(every=...)` starts at most one run in each period."""
 
 import asyncio
+import os
 import subprocess
 import sys
 import time
@@ -16,7 +17,7 @@ from lessor.cli.app import main as run_command
 from lessor.cli.commands.lock import supervisor
 from lessor.client.aio.connection import AsyncConnection
 from lessor.client.aio.recipes import markers as aio_markers
-from lessor.client.shared.periods import SKEW_MS_MAX, Period
+from lessor.client.shared.periods import SKEW_MS_MAX, Period, early_calls
 from lessor.client.sync.connection import BlockingConnection
 from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
@@ -218,6 +219,57 @@ def test_only_an_early_call_waits_for_the_next_period(
     assert not has_started(), "a duplicate of the early call"
     wall.ms = next_ms
     assert has_started() == (not waits)
+
+
+@pytest.fixture
+def sleep(client, wall, monkeypatch):
+    """Moves to the end of a period whose runs are old, and returns the mock that replaces an early call's wait."""
+
+    def find_aged(_client, path, find=markers.find_start):
+        start = find(client, path)
+        return start and replace(start, held_for=3599)
+
+    assert run(client)
+    wall.ms += HOUR_MS - 300
+    sleep = Mock()
+    for module, connection, mock in (markers, BlockingConnection, Mock), (aio_markers, AsyncConnection, AsyncMock):
+        monkeypatch.setattr(module, "find_start", mock(side_effect=find_aged))
+        monkeypatch.setattr(connection, "sleep", mock(side_effect=sleep))
+    return sleep
+
+
+def test_other_calls_are_skipped_while_one_waits(client, sleep, has_started):
+    others = []
+    sleep.side_effect = lambda _: sleep.call_count == 1 and others.extend([has_started(), has_started()])
+    assert (run(client), others, sleep.call_count) == (True, [False, False], 1)
+    assert not early_calls
+
+
+def test_each_name_of_a_job_has_its_own_early_call(client, sleep):
+    job, others = singleton(lambda name: name, client=client, every="1h", ttl=600)(lambda name: name), []
+    assert job("other")
+    sleep.side_effect = lambda _: sleep.call_count == 1 and others.append(job("other"))
+    assert (job("job"), others) == ("job", ["other"])
+
+
+@pytest.mark.parametrize("has_started", ["blocking", "asyncio"], indirect=True)
+def test_an_early_call_that_is_cancelled_makes_room_for_another(sleep, has_started):
+    sleep.side_effect = [asyncio.CancelledError, None]
+    with pytest.raises(asyncio.CancelledError):
+        has_started()
+    assert has_started()
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_child_does_not_count_on_the_early_call_of_its_parent(client, sleep):
+    def fork(_seconds):
+        if not (pid := os.fork()):
+            os._exit(len(early_calls))
+        assert (len(early_calls), os.waitpid(pid, 0)[1]) == (1, 0)
+
+    sleep.side_effect = fork
+    assert (run(client), sleep.call_count) == (True, 1)
 
 
 def test_a_call_waits_for_at_most_a_tenth_of_a_period():
