@@ -6,7 +6,7 @@ from ...core.text import format_name
 from ..errors import LeaseLost
 from ..sansio.records import LeaseRecord
 from ..shared.lease import BaseLease
-from ..states import LeaseState
+from ..states import LeaseState, format_loss
 
 
 class BlockCanceller:
@@ -43,16 +43,15 @@ class CancelScope(BlockCanceller):
     def __init__(self, lease: BaseLease) -> None:
         super().__init__()
         assert self._block_task is not None, "`async with` must run inside a task"
-        self._lease = lease
+        self._record = lease._record  # noqa: SLF001 - the hook must not keep a dropped lease alive
         lease._add_hook(self._on_change)  # noqa: SLF001 - package-private
 
     def exit(self, error: BaseException | None) -> None:
         """Exit the scope. Raise LeaseLost if `error` is a cancellation caused solely by the loss of the lease."""
         self.stop()
         if self.absorb_cancellation(error):
-            raise LeaseLost(
-                f"{format_name(self._lease.path)} was lost: {self._lease.why_lost}", self._lease.loss
-            ) from error
+            path, loss, reason = self._record.path, self._record.loss, self._record.reason
+            raise LeaseLost(f"{format_name(path)} was lost: {format_loss(loss, reason)}", loss) from error
 
     def _on_change(self, record: LeaseRecord) -> None:
         if record.state is LeaseState.LOST:

@@ -89,6 +89,7 @@ class LeaseRecord:
     fingerprint: bytes = field(default=b"", repr=False)  # for that mark
     result: bytes = field(default=b"", repr=False)  # likewise
     may_rest: bool = False  # it began without renewals; a keeper switches `auto_renew` without telling the protocol
+    handle: Callable[[], object] | None = None  # a weak reference; see `BaseLease._warn_if_dropped`
 
     def mark_contended(self) -> None:
         """Record that a conflicting claim is waiting, and call the hooks the first time."""

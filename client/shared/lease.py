@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime as dt
+import weakref
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -322,6 +323,11 @@ class BaseLease:
             self._span = telemetry.HoldSpan(tools, self._connection, record)
             self._add_hook(self._span.handle_change)
         return self
+
+    def _warn_if_dropped(self) -> None:
+        """Log a warning if the lease outlives this object, and therefore also the lock that refers to it."""
+        # The callback is a builtin, so it takes no lock, and a signal handler cannot interrupt it.
+        self._raw_record.handle = weakref.ref(self, self._protocol.dropped_handles.append)
 
     def _set_if_lost(self, event: SettableEvent) -> None:
         if self._record.state is LeaseState.LOST:

@@ -35,6 +35,7 @@ class LossLog:
         self._protocol = protocol
         self._unreported: dict[Loss | None, _Losses] = {}
         self._next_report_ms = 0
+        self._dropped: list[LeaseRecord] = []
         protocol.report_losses(self._add)
 
     def _add(self, lease: LeaseRecord) -> None:
@@ -57,6 +58,28 @@ class LossLog:
         for losses in unreported.values():
             self._next_report_ms = self._protocol.now_ms + INTERVAL_MS
             log_from_engine(log, logging.WARNING, "%s", _describe(losses))
+
+    def note_dropped_handles(self, now_ms: int) -> None:
+        """Report the leases that the program has dropped, unless it soon exits or closes its client."""
+        if self._dropped:
+            return  # the others belong to the next report
+        self._protocol.dropped_handles.clear()
+        for lease in self._protocol.list_leases():
+            if (handle := lease.handle) is not None and handle() is None:
+                lease.handle = None
+                self._dropped.append(lease)
+        if self._dropped:
+            self._protocol.call_at(self._report_dropped, now_ms + INTERVAL_MS)
+
+    def _report_dropped(self) -> None:
+        dropped, self._dropped = self._dropped, []
+        if held := [lease for lease in dropped if not (lease.has_ended or lease.is_left_to_expire)]:
+            message = (
+                "still holding %s%s, whose lock was entered and then dropped without being exited; exit it in a "
+                "`finally` clause or, to hold it on purpose, keep a reference to the lock or its lease"
+            )
+            others = f" and {len(held) - NAMES_MAX} more" if len(held) > NAMES_MAX else ""
+            log_from_engine(log, logging.WARNING, message, ", ".join(map(_format_lease, held[:NAMES_MAX])), others)
 
 
 def _describe(losses: _Losses) -> str:

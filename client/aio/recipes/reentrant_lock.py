@@ -19,7 +19,7 @@ from ...shared.recipes import check_name_and_ttl
 from ..base_lock import BaseLock
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
-from ..lock import decorate
+from ..lock import decorate, grant
 from ..task_id import current_task_id
 
 F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
@@ -109,10 +109,10 @@ class ReentrantLock(BaseLock):
             return False
 
     async def release(self, *, timeout: Duration | None = None) -> bool:
-        """Undo one `acquire`. Return True if this released the lease.
+        """Undo one `acquire`. Return True if this released the lease. A lost lease returns False instead of raising.
 
         Raises:
-            LockMisused: this task has not acquired the lock.
+            LockMisused: this task has not acquired the lock, or holds it only through a block.
         """
         if timeout is not None:
             to_deadline(timeout)  # an invalid argument must not release anything
@@ -172,13 +172,14 @@ class ReentrantLock(BaseLock):
         outer = self._holds.list_releasable(hold.task_id)
 
         def push(lease: Lease) -> None:
-            hold.grant(lease)
+            if outer:
+                hold.grant(lease)
+            else:
+                grant(hold, lease)
             self._holds.add(hold)
             if statement is not None:
                 statement.entry = hold
                 task_leases.register(hold.task_id, hold)
-                if not outer and not hold.manual:
-                    lease._connection.release_on_collect(hold, lease._record)  # noqa: SLF001 - package-private
 
         try:
             if outer:

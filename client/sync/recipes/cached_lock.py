@@ -51,6 +51,8 @@ class _Block(Hold[Lease], Turn):
         return self.task_id == task_id and self.call_site is not None and WithStatement.is_on_stack(self.call_site)
 
     def leave(self, *, failed: bool) -> None:
+        if self.manual and self.is_active:
+            self.lease._raw_record.handle = None  # noqa: SLF001 - package-private
         self.exited = True
         self.cache.leave(self, now_ms(), failed=failed)
         self.owner = None
@@ -65,6 +67,14 @@ class _Block(Hold[Lease], Turn):
             self.lease._connection.run_soon(partial(warn_about_collection, self.lease.path))  # noqa: SLF001 - package-private
 
 
+def _make_handle(lease: Lease) -> Lease:
+    """Return an alias that shows when the program has dropped a lease. The cache keeps the original alive."""
+    handle = object.__new__(Lease)
+    handle.__dict__ = vars(lease)
+    handle._warn_if_dropped()
+    return handle
+
+
 class CachedLock(BaseLock):
     """An exclusive lock that keeps its lease between blocks, so that most blocks need no request.
 
@@ -75,6 +85,9 @@ class CachedLock(BaseLock):
     Consecutive blocks share a fencing token, unless one ends with an exception or is cancelled. The name stays held
     between blocks, so `try_acquire` fails for other clients, and a process that dies between blocks keeps the lock
     until its lease ends.
+
+    So that other processes get their turn, an unused lease is released after `idle` seconds, and new blocks reuse a
+    lease for at most `tenure` seconds. Both times shrink when someone waits (docs/reference/guarantees.md#contention).
 
     >>> lock = client.cached_lock("tenant-7", idle=20, tenure=20)
     >>> with lock as first:
@@ -150,6 +163,7 @@ class CachedLock(BaseLock):
             task_leases.register(block.task_id, block)
             if statement.manual:  # any other block is found through its statement
                 self._holds.add(block)
+                lease = self._holds.handle = _make_handle(lease)
         except BaseException:
             block.abort()
             raise

@@ -7,7 +7,7 @@ import asyncio
 import gc
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack
 from typing import Any
 from unittest import mock
 
@@ -273,3 +273,64 @@ def test_a_collected_client_names_the_leases_that_it_releases(node, client, capl
     assert "'kept'" not in caplog.text
     (kept,) = client.describe("kept")
     assert client.release(kept.token)
+
+
+@pytest.fixture
+def short_interval(monkeypatch):
+    monkeypatch.setattr("lessor.client.shared.loss_log.INTERVAL_MS", 1)
+
+
+def wait_for_reports(client, caplog):
+    """Return once the client has reported everything that was dropped so far."""
+    token = client.lock(lessor.read("sentinel"), ttl=600).__enter__().token
+    until(
+        lambda: gc.collect() >= 0 and client.ping() >= 0 and f"'sentinel' (token {token})" in caplog.text,
+        "it is logged",
+    )
+
+
+@pytest.mark.usefixtures("short_interval")
+@pytest.mark.parametrize(
+    "kept", [pytest.param(0, id="lock", marks=pytest.mark.deep), pytest.param(1, id="lease", marks=pytest.mark.slow)]
+)
+@pytest.mark.parametrize("kind", LOCKS)
+def test_a_lock_that_was_entered_by_hand_is_reported_once_its_lease_is_dropped_too(client, caplog, kind, kept):
+    objects = [LOCKS[kind](client)]
+    objects.append(objects[0].__enter__())
+    del objects[1 - kept]
+    wait_for_reports(client, caplog)
+    assert "'x'" not in caplog.text
+    objects.clear()
+    wait_for_reports(client, caplog)
+    assert caplog.text.count("'x' (token") == 1
+    assert client.describe("x")
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("short_interval")
+def test_a_lock_that_was_exited_or_is_held_on_purpose_is_not_reported(client, caplog):
+    for lock in client.lock("x1", ttl=600, wait_for_release=False), client.cached_lock("x2", idle=600, tenure=600):
+        lock.__enter__()
+        lock.__exit__(None, None, None)
+    del lock
+    client.lock("x3", ttl=600).acquire()
+    client.lock("x4", ttl=600, detached=True, auto_renew=False).__enter__()
+    wait_for_reports(client, caplog)
+    assert "'x" not in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("short_interval")
+@pytest.mark.parametrize("kind", [*LOCKS, "cancel_on_loss", "exit stack"])
+def test_an_asyncio_lock_that_was_entered_and_dropped_is_reported(node, client, caplog, kind):
+    async def body():
+        async with lessor.aio.connect(node.endpoints, client.namespace) as own, asyncio.timeout(60):
+            lock = LOCKS[kind](own) if kind in LOCKS else own.lock("x", ttl=600, cancel_on_loss=True)
+            await (AsyncExitStack().enter_async_context(lock) if kind == "exit stack" else lock.__aenter__())
+            del lock
+            while "still holding 'x'" not in caplog.text:
+                await own.ping()
+                gc.collect()
+            assert await own.describe("x")
+
+    asyncio.run(body())
