@@ -10,7 +10,6 @@ from typing import Final, TypeVar
 from ..core.errors import BadRequest, LessorError
 from ..core.text import format_name
 from ..core.wire import results
-from ..core.wire.compat import downgrade_to_v1
 from ..core.wire.reasons import format_reason
 from ..core.wire.results import ChainLink, Failed, Result
 from .states import Loss
@@ -281,9 +280,7 @@ def expand_reasons(result: Result) -> Result:
     if type(result) in _RESULTS_WITHOUT_REASON:
         return result
     match result:
-        case results.Denied():
-            return replace(downgrade_to_v1(result), reason=format_reason(result, format_name))
-        case results.Declined():
+        case results.Denied() | results.Declined():
             return replace(result, reason=format_reason(result, format_name))
         case results.EventPage(events):
             return replace(result, events=tuple([replace(event, why=format_reason(event)) for event in events]))

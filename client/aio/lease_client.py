@@ -16,10 +16,11 @@ from ...core.wire.results import FREE_REASON, ClaimPage, ClaimStatus, Denied, Re
 from ...core.wire.validation import check_flag, check_namespace
 from ..clock import now_ms
 from ..durations import Duration, ttl_to_milliseconds
-from ..errors import AcquireTimeout, expect
+from ..errors import AcquireTimeout, LessorError, expect
 from ..operations import namespace_filter
 from ..resources import Name, ResourceSpec, flatten_resources, format_pool, format_resources, read, to_path, write
 from ..runtime.process import pickling_error
+from ..sansio.causes import NESTING_RULE, describe_relative
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms, Waiting
 from ..sansio.resume import LeaseResumer
 from ..sansio.watch import WatchState
@@ -33,9 +34,10 @@ from ..shared.acquire_options import (
 )
 from ..shared.client import IMPLICIT_NAMESPACE, ClientConfig, SessionOptions
 from ..shared.client_ref import ClientRef, EventLoop
-from ..shared.connection import to_deadline, with_deadline
+from ..shared.connection import LOOKUP_TIMEOUT_MS, to_deadline, with_deadline
 from ..shared.lease import records_to_renew, validate_leases
 from ..shared.notify import check_on_lost, wrap_callback
+from ..shared.progress_log import warn_about_nested_units
 from ..shared.settings import track_implicit_client
 from ..shared.waiting import Wait
 from ..states import LeaseState
@@ -882,6 +884,9 @@ class LeaseClient(AdminClient):
         point would leak the lease.
         """
         claim, tools = pool_claim or self._make_claim(options), telemetry.instruments
+        if len(options.resources) > 1:
+            warn_about_nested_units(options.resources)
+        denials: list[Denied] = []
         span = None if tools is None else telemetry.WaitSpan(tools, self.namespace, options.resources)
 
         def to_lease(result: AcquireResult) -> Lease | None:
@@ -897,16 +902,9 @@ class LeaseClient(AdminClient):
                 if span is not None:
                     span.end("taken")
                 raise AlreadyMarked
-            reason = expect(result, Denied).reason  # only a claim with a timeout of 0 is denied
+            denials.append(expect(result, Denied))  # only a claim with a timeout of 0 is denied
             if span is not None:
                 span.end("taken")
-            if pool_claim is not None:  # the reason concerns only one of its names
-                raise AcquireTimeout(
-                    f"{format_pool(pool_claim.resources, pool_claim.count)} was not granted: "
-                    "the names are held, or awaited by earlier callers"
-                )
-            if required:
-                raise AcquireTimeout(f"{format_resources(options.resources)} is not free{reason and f': {reason}'}")
             return None
 
         try:
@@ -915,6 +913,8 @@ class LeaseClient(AdminClient):
             if span is not None:
                 span.fail(error)
             raise
+        if denials and required:
+            raise AcquireTimeout(await self._explain_denial(claim, denials[0]))
         if lease is not None and options.keeper:
             try:
                 await lease._wait_for_keeper()  # noqa: SLF001 - package-private
@@ -922,6 +922,32 @@ class LeaseClient(AdminClient):
                 lease._release_in_background()  # noqa: SLF001 - package-private
                 raise
         return lease
+
+    async def _explain_denial(self, claim: Claim | ClaimAny, denial: Denied) -> str:
+        """A denial does not say on which path its blocker is, so ask if that may be a parent or a child."""
+        is_below = bool(denial.paths) and not (denial.holder or denial.tombstones)
+        paths = denial.paths if is_below else [each.path for each in claim.resources if denial.holder and each.path[1:]]
+        relative = ""
+        if paths and self._connection.admit_lookup():
+            relative = await self._find_relative(claim.resources, paths[0], denial.token)
+        if isinstance(claim, ClaimAny):  # the denial concerns only one of its names
+            reason = "the names are held, or awaited by earlier callers"
+            detail = relative and f"; {relative}; {NESTING_RULE}"
+            return f"{format_pool(claim.resources, claim.count)} was not granted: {reason}{detail}"
+        reason = f"{relative or denial.reason}; {NESTING_RULE}" if relative or is_below else denial.reason
+        return f"{format_resources(claim.resources)} is not free{reason and f': {reason}'}"
+
+    async def _find_relative(self, wanted: Sequence[Resource], path: tuple[str, ...], token: int = 0) -> str:
+        """Describe the parent or child that blocks `wanted`: the lease with this token, or else a claim near `path`."""
+        query = Validate(token) if token else Describe(self.namespace, path)
+        try:
+            result = await self._execute(query, now_ms() + min(LOOKUP_TIMEOUT_MS, self._connection.request_timeout_ms))
+        except LessorError:  # the denial stands, even if the service is gone or the key may not see the blocker
+            return ""
+        if isinstance(result, Valid):
+            return describe_relative([result.claim], wanted)
+        on_path = [resource for resource in wanted if resource.path == path]
+        return describe_relative(result.claims, on_path) if isinstance(result, ClaimPage) else ""
 
     def _make_claim(self, options: AcquireOptions[Lease]) -> Claim:
         check_namespace(self.namespace)  # a program may have assigned it

@@ -7,7 +7,8 @@ from ...core.text import format_command, format_name
 from ...core.wire import causes
 from ...core.wire.commands import ClaimRequest
 from ...core.wire.requests import StatusResponse
-from ...core.wire.results import Blockers
+from ...core.wire.resources import Resource, find_relative
+from ...core.wire.results import Blockers, ClaimInfo
 from .calls import NO_RESPONSE
 from .redial import to_address
 from .timers import Timers
@@ -17,6 +18,8 @@ DOWN_AFTER_MS: Final = 2_000
 or may accept the client's next service key."""
 
 QUEUED: Final = "other claims are ahead of it"
+
+NESTING_RULE: Final = "a path and the paths below it exclude each other"
 
 
 class Failures:
@@ -71,7 +74,7 @@ def find_fault(status: StatusResponse) -> str:
 
 def describe_blockers(result: Blockers, claim: ClaimRequest, endpoints: Sequence[str]) -> tuple[str, bool]:
     """Return what keeps a claim in its queue, and whether that is a block rather than another client."""
-    kept = ""
+    kept = rule = ""
     for blocker in result.blockers:
         name = format_name(blocker.path)
         for tombstone in blocker.tombstones:
@@ -80,6 +83,12 @@ def describe_blockers(result: Blockers, claim: ClaimRequest, endpoints: Sequence
                 show = format_command("show", path, namespace=claim.namespace, endpoints=",".join(endpoints))
                 return f"after a restore, leases of the old cluster may still be held; see `{show}`", True
             return f"a lock delay blocks {name} since the lease of {tombstone.holder!r} ended", True
+        if blocker is result.blockers[0] and (relative := describe_relative(blocker.claims, claim.resources)):
+            rule = f"; {NESTING_RULE}"
+            if blocker.reason == "capacity":  # older nodes report that, even if units are free
+                return relative + rule, False
+            if blocker.reason == "queued" and blocker.claims[0].pool_count <= 1:
+                kept = f"{relative}, and "
         if blocker.reason == "capacity":
             return f"the semaphore {name} has {blocker.units} of its {blocker.limit} units in use", False
         if blocker.reason == "rate_limit":
@@ -90,7 +99,16 @@ def describe_blockers(result: Blockers, claim: ClaimRequest, endpoints: Sequence
         for other in blocker.claims:
             if other.token:
                 pins = f", and pinned by {blocker.pins[0]!r}" if blocker.pins else ""
-                return f"{kept}{name} is held by {other.holder!r} (token {other.token}){pins}", False
+                return f"{kept}{name} is held by {other.holder!r} (token {other.token}){pins}{rule}", False
             if other.pool_count > 1 and not (kept or other.passed_over):
                 kept = f"{name} is kept for {other.holder!r}, which needs {other.pool_count} names at once, and "
     return QUEUED if result.blockers else "", False
+
+
+def describe_relative(claims: Sequence[ClaimInfo], wanted: Sequence[Resource]) -> str:
+    """Say which claim blocks the resources from above or below, or return "". Waiters count only if nobody holds."""
+    for other in [each for each in claims if each.token] or claims:
+        if not other.passed_over and (relative := find_relative(other.resources, wanted)):
+            how = f"held by {other.holder!r} (token {other.token})" if other.token else f"awaited by {other.holder!r}"
+            return f"{format_name(relative.path)} is {how}"
+    return ""

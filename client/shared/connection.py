@@ -5,6 +5,7 @@ interpreter exit (see `process_exit`). Either way, this takes a bounded amount o
 """
 
 import typing
+from collections import deque
 from collections.abc import Callable
 from typing import ClassVar, TypeVar
 
@@ -26,6 +27,12 @@ if typing.TYPE_CHECKING:
 
 CLOSE_TIMEOUT_MS = 2_000
 """How long `close` waits for the service to release the leases. Any that remain are released when the session ends."""
+
+LOOKUPS_MAX, LOOKUP_WINDOW_MS = 10, 10_000
+"""How often a client may ask why a claim was denied, so that a flood of denials does not double its requests."""
+
+LOOKUP_TIMEOUT_MS = 1_000
+"""How long that may take. The outcome is already known, and the lookup only adds detail."""
 
 R_co = TypeVar("R_co", covariant=True)
 H_co = TypeVar("H_co", covariant=True)
@@ -66,6 +73,7 @@ class BaseConnection:
         self.request_timeout_ms = request_timeout_ms
         self.recent_windows: dict[tuple[str, ...], int] | None = {}  # see `limit_warnings.warn_if_name_is_shared`
         self._refusals: Refusals | None = None
+        self._lookups_ms: deque[int] = deque(maxlen=LOOKUPS_MAX)
         self._make_protocol = make_protocol
         self._closed = False
 
@@ -98,6 +106,13 @@ class BaseConnection:
         check_fork()
         if self._closed:
             raise ClientClosed("the client is closed")
+
+    def admit_lookup(self) -> bool:
+        """Return whether the client may ask why a claim was denied, and if so, count that request."""
+        if len(self._lookups_ms) == LOOKUPS_MAX and now_ms() - self._lookups_ms[0] < LOOKUP_WINDOW_MS:
+            return False
+        self._lookups_ms.append(now_ms())
+        return True
 
     def can_wait(self) -> bool:
         """Return whether the caller is in a context where it can wait for a response."""

@@ -9,14 +9,17 @@ from itertools import islice, takewhile
 from typing import Final
 
 from ...core import limits
+from ...core.text import format_name
 from ...core.wire.commands import Claim, ClaimAny
 from ...core.wire.events import Event
 from ...core.wire.resources import Resource
 from ...core.wire.validation import check_path, check_pool_count, fits_in_pool
 from ..errors import BadRequest
 from ..resources import Name, to_list, to_path
+from ..sansio.causes import NESTING_RULE
 from ..sansio.pool_requests import draw_stride
 from ..sansio.watch import WatchEvent
+from .progress_log import warn_about_nesting
 
 Path = tuple[str, ...]
 
@@ -38,6 +41,9 @@ class Pool:
         self.resources = tuple([Resource(path) for path in self.paths])
         self.members = frozenset(self.paths)
         self.ancestors = frozenset([path[:depth] for path in self.paths for depth in range(len(path))])
+        if parents := self.members & self.ancestors:
+            problem = f"a pool cannot use {format_name(min(parents))} and the names below it at once: {NESTING_RULE}"
+            warn_about_nesting("pool", min(parents), problem)
         levels = map(set, zip(*[path[:-1] for path in self.paths], strict=False))
         self.parent = self.paths[0][: len(list(takewhile(lambda segments: len(segments) == 1, levels)))]
         self._valid_count = 1  # any smaller count is valid too

@@ -1,6 +1,7 @@
 """Resources: paths within a namespace, the modes in which they are claimed, and when one covers another."""
 
 import enum
+from collections.abc import Sequence
 from typing import Annotated, Final
 
 from .. import limits
@@ -73,6 +74,16 @@ def is_pool_queue(path: tuple[str, ...]) -> bool:
 def overlaps(left: tuple[str, ...], right: tuple[str, ...]) -> bool:
     """Return whether two paths are equal or one is an ancestor of the other."""
     return left[: len(right)] == right[: len(left)]
+
+
+def find_relative(others: Sequence[Resource], wanted: Sequence[Resource]) -> Resource | None:
+    """Return one of `others` that excludes a wanted resource from above or below, whatever units are free."""
+    for resource in wanted:
+        for other in others:
+            is_nested = other.path != resource.path and overlaps(other.path, resource.path)
+            if is_nested and other.mode != OBSERVE and not other.mode == resource.mode == READ:
+                return other
+    return None
 
 
 def covers(resource: Resource, other: Resource) -> bool:

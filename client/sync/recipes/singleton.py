@@ -16,14 +16,17 @@ from typing import Final, Literal, ParamSpec, TypeVar
 from ....core import limits
 from ....core.endpoints import DEFAULT_ENDPOINTS
 from ....core.text import format_name
+from ....core.wire.resources import Resource
 from ....core.wire.validation import check_path
 from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, BadRequest, LessorError, LockMisused
 from ...resources import Name
+from ...sansio.causes import NESTING_RULE
 from ...shared.acquire_options import NO_NAME, parse_acquire_options
 from ...shared.client_ref import ClientRef
 from ...shared.functions import ensure_finished, prepare_decorator
 from ...shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, Period, find_period
+from ...shared.progress_log import warn_about_nesting
 from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
 from ...shared.settings import resolve
 from ...shared.unused_marks import UnusedMarks
@@ -82,11 +85,12 @@ def singleton(
     """Decorate a function so that it runs on only one host at a time, such as a cron job installed on many hosts.
 
     A skipped call logs who holds the job and since when, at INFO. That takes one more request, if INFO is enabled for
-    the logger `lessor.client.lock`.
+    the logger `lessor.client.lock`. The first skip that is caused by a parent or a child of the name logs a warning.
 
     Args:
         name: the name of the job, and of the lease held while it runs. `lessor lock` with this name is the same
-            job. The name may be a function that takes some or all of the job's arguments.
+            job. The name may be a function that takes some or all of the job's arguments. With `every`, a fixed name
+            warns if the function has named parameters. If all its calls are one job, write `lambda: "report"`.
         client: the client to use. By default, all jobs share one connection, with the settings of
             `lessor.configure` and the environment. LESSOR_NAMESPACE is ignored.
         timeout: how long to wait if the job is running elsewhere or has just run. After that, the call is skipped and
@@ -94,9 +98,10 @@ def singleton(
         every: start at most one run in each period of this length, even if that run fails. Periods are counted from
             the Unix epoch, so "1d" begins at midnight UTC. A call belongs to the period in which it is made, by this
             host's clock. If that period's run is over half a period old, and the next begins within five seconds and
-            a tenth of a period, the call waits for it, whatever the `timeout`.
+            a tenth of a period, one call in each process waits for it, whatever the `timeout`.
         min_hold: the minimum time between two starts, even if the job finishes or dies sooner. Choose a value greater
-            than the clock skew between hosts and less than the interval between runs.
+            than the clock skew between hosts and less than the interval between runs. It suits a job that requests
+            trigger. If `every` is given too, a run starts only if both allow it.
         ttl: the TTL of the lease, which is renewed while the function runs.
         on_lost: see `Client.acquire`. If the lease is lost, the call also raises LeaseLost when it ends.
         max_hold: the maximum total time to hold the lease, so that a run that hangs does not block all later ones.
@@ -223,7 +228,7 @@ class _Job:
             except AcquireTimeout as error:
                 if started or error.indefinite:  # if the service is unreachable, the job might not be running elsewhere
                     raise
-                return _skip(client, name, path, "held by {holder!r} since {since}")
+                return self._skip_blocked(client, path, error)
             if start is Start.PERIOD_IS_OVER:
                 log.warning("skipped the job %s: its period ended before it could start", format_name(path))
                 return SKIPPED
@@ -234,6 +239,19 @@ class _Job:
                 return _skip(client, name, cooldown, "within min_hold of the run by {holder!r} at {since}")
             # Waiting under the lock would use up `max_hold`, and deadlock with a waiter for the path above both leases.
             wait_for_marker(client, cooldown, deadline)
+
+    def _skip_blocked(self, client: LeaseClient, path: tuple[str, ...], error: AcquireTimeout) -> Skipped:
+        """Skip a call that did not get the lock. If a parent or a child is the cause, no host is running the job."""
+        cause = str(error)
+        # The error may lack the cause after a short wait, or if many jobs were skipped at the same moment.
+        should_ask = not cause.endswith(NESTING_RULE) and (self.timeout or (self.every is not None and path[1:]))
+        if should_ask and (relative := client._find_relative([Resource(path)], path)):  # noqa: SLF001 - package-private
+            cause = f"{relative}; {NESTING_RULE}"
+        if not cause.endswith(NESTING_RULE):
+            return _skip(client, path, path, "held by {holder!r} since {since}")
+        warn_about_nesting("job", path, f"skipped the job {format_name(path)}: {cause}")
+        log.info("skipped the job %s: %s", format_name(path), cause)
+        return SKIPPED
 
 
 def _plan(name: Name, min_hold: Duration, every: Duration | None) -> tuple[int, Period | None]:

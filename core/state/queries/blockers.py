@@ -11,7 +11,7 @@ from itertools import chain, islice
 
 from ... import limits
 from ...wire.labels import split_label
-from ...wire.resources import WRITE, Resource, overlaps
+from ...wire.resources import WRITE, Resource, find_relative, overlaps
 from ...wire.results import Blocker, Blockers, ClaimInfo
 from ..access import Visibility
 from ..claims import Claims
@@ -136,7 +136,8 @@ class BlockerSearch:
         self, record: ClaimRecord | TombstoneRecord, wanted: Resource, waiter: ClaimRecord, depth: int
     ) -> Blocker:
         overlapping = [resource for resource in self._list_names(record) if overlaps(resource.path, wanted.path)]
-        resource = next((other for other in overlapping if other.mode == WRITE), overlapping[0])
+        fallback = find_relative(overlapping, (wanted,)) or overlapping[0]
+        resource = next((other for other in overlapping if other.mode == WRITE), fallback)
         if isinstance(record, TombstoneRecord):
             return Blocker(depth, waiter.claim, "lock_delay", resource.path, tombstones=(describe_tombstone(record),))
         reason, limit, units = "held" if record.token else "queued", 0, 0
