@@ -156,11 +156,6 @@ def new_job(terminal: Terminal) -> None:
     until(lambda: -time.time() % 86_400 > 30, "the job's period is not about to end")
 
 
-def finished_job(terminal: Terminal) -> None:
-    new_job(terminal)
-    assert run("lessor lock daily-report --every 1d --ttl 10m -- true") == ""
-
-
 def _ignore_the_machine(terminal: Terminal) -> None:
     """Keep nodes from warning about their recent start, or about this machine's disk."""
     terminal.monkeypatch.setattr(consensus, "SETTLED_US", 0)

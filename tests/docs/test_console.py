@@ -29,7 +29,6 @@ SCENES: dict[str, Scene] = {
     "$ lessor ls\n": scenes.queue,
     "$ lessor show nightly-report": scenes.queue,
     "$ lessor lock daily-report": scenes.new_job,
-    "$ lessor watch daily-report": scenes.finished_job,
     "--unblock": scenes.lock_held_before_a_restore,
     "h7:2210": scenes.held_lock,
     "was restored from a backup": scenes.restored_server,
