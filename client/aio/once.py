@@ -239,13 +239,13 @@ class _Once:
         if check_no_transaction is not None:
             await check_no_transaction()
         completion = completion or Completion(options.keep_ms)
-        lock = Lock(
-            self._client,
-            options,
-            cancel_on_loss=self._cancel_on_loss,  # asyncio only
-        )
-        async with lock as lease:
-            with TransactionWatch():
+        with TransactionWatch():
+            lock = Lock(
+                self._client,
+                options,
+                cancel_on_loss=self._cancel_on_loss,  # asyncio only
+            )
+            async with lock as lease:
                 # An inner `singleton` returns SKIPPED if it has not run the work.
                 return await lease._run_and_mark(work, completion, unless=SKIPPED)  # noqa: SLF001 - package-private
 

@@ -227,9 +227,9 @@ class _Once:
         if check_no_transaction is not None:
             check_no_transaction()
         completion = completion or Completion(options.keep_ms)
-        lock = Lock(self._client, options)
-        with lock as lease:
-            with TransactionWatch():
+        with TransactionWatch():
+            lock = Lock(self._client, options)
+            with lock as lease:
                 # An inner `singleton` returns SKIPPED if it has not run the work.
                 return lease._run_and_mark(work, completion, unless=SKIPPED)  # noqa: SLF001 - package-private
 
