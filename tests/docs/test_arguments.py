@@ -41,8 +41,6 @@ CALL = re.compile(
 def shown_calls() -> list[tuple[str, str, dict[str, object]]]:
     """Return the file, the text and the durations of each call that a reader may copy."""
     texts = {page.name: page.text for page in MANUAL if not page.name.startswith("docs/internals/")}
-    for page in ("guides/pools", "guides/testing", "integrations/sqlalchemy"):  # their timeouts still differ
-        del texts[f"docs/{page}.md"]
     for path in [ROOT / "src/lessor/__init__.py", *python_files("client", "adapters")]:
         texts[name_of(path)] = "\n".join(path.read_text(encoding="utf-8").split('"""')[1::2])
     calls = []
