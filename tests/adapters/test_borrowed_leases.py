@@ -13,14 +13,14 @@ from lessor.fencing import SqlGuard, StaleSnapshot, StaleToken
 from ..docs.manual import example
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
+from . import stacks
 from .sites import NAME, STACKS, make_site, site_cases
-from .stacks import open_stack
 
 RELATIVES = [(NAME, NAME), ("account", NAME), (NAME, "account")]
 
 
-def on(*stacks):
-    return pytest.mark.parametrize("site", site_cases(stacks), indirect=True)
+def on(*table):
+    return pytest.mark.parametrize("site", site_cases(table), indirect=True)
 
 
 ON_POSTGRESQL = on(*[stack for stack in STACKS if stack[0] == "postgresql"])
@@ -62,7 +62,7 @@ def lose_unnoticed(observer, lease):
 
 @contextmanager
 def successor_on(site, isolation=None):
-    with closing(open_stack("connection+psycopg", site.database, isolation)) as successor:
+    with closing(stacks.open_stack("connection+psycopg", site.database, isolation)) as successor:
         yield successor
 
 
@@ -296,3 +296,22 @@ def test_an_asyncio_lease_fences_a_thread_but_does_not_block_its_loop(site, obse
 
     asyncio.run(main())
     assert site.database.balance() == 10
+
+
+@on(("sqlite", None, "session+aiosqlite"), ("postgresql", None, "session+asyncpg"))
+def test_the_guides_asyncio_import_is_finished_by_its_successor(site, observer):
+    exec(example("# bank_import.py").text.replace("import models", ""), names := {"models": stacks})
+    engine, begun = stacks.make_engine(site.database, site.stack.partition("+")[2]), []
+
+    async def fetch(after):
+        begun.append(after)
+        if len(begun) == 2:
+            observer.break_lease(observer.leases()[0].token, "stands for a pause")
+        return [stacks.Account(id=after + 1, balance=0)] * (after < 4)
+
+    async def main():
+        return await asyncio.gather(*[names["import_accounts"](engine, fetch) for _ in "ab"], return_exceptions=True)
+
+    first, second = asyncio.run(main())
+    assert isinstance(first, lessor.LeaseLost | StaleToken)
+    assert (second, begun) == (None, [1, 2, 2, 3, 4])

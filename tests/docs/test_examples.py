@@ -8,6 +8,7 @@ An example that prints must be followed by an `output` block. `output.matches` s
 
 import re
 import sqlite3
+import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -24,6 +25,7 @@ from lessor.fencing import FileGuard, SqlGuard
 
 from ..support import postgres
 from ..support.nodes import running_node
+from ..support.waiting import until
 from . import manual
 from .manual import Example, example
 from .output import matches
@@ -102,6 +104,20 @@ def test_the_deadline_loop_finishes_under_a_new_lease(names: dict[str, Any], tro
     invoices, tokens = zip(*sent, strict=True)
     assert invoices == (41, 42, 43)
     assert tokens[0] < tokens[1] == tokens[2]
+
+
+@pytest.mark.slow
+def test_a_busy_user_does_not_hold_up_the_others(names: dict[str, Any]) -> None:
+    manual.run([example("def ask(user, call_model)")], names, "")
+    finish = threading.Event()
+    with ThreadPoolExecutor(13) as pool:
+        try:
+            calls = [pool.submit(names["ask"], "alice", finish.wait) for _ in range(12)]
+            until(lambda: len(names["client"].leases()) == 14, "two calls to run, and ten to wait")
+            assert pool.submit(names["ask"], "bob", lambda: "answer").result(60) == "answer"
+        finally:
+            finish.set()
+    assert all(call.result() for call in calls)
 
 
 @pytest.mark.slow
