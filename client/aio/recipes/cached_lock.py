@@ -66,10 +66,11 @@ class _Block(Hold[Lease], Turn):
             self.lease._connection.run_soon(partial(warn_about_collection, self.lease.path))  # noqa: SLF001 - package-private
 
 
-def _make_handle(lease: Lease) -> Lease:
+def _make_handle(lease: Lease, handle: Lease | None) -> Lease:
     """Return an alias that shows when the program has dropped a lease. The cache keeps the original alive."""
-    handle = object.__new__(Lease)
-    handle.__dict__ = vars(lease)
+    if handle is None or vars(handle) is not vars(lease):
+        handle = object.__new__(Lease)
+        handle.__dict__ = vars(lease)
     handle._warn_if_dropped()
     return handle
 
@@ -164,7 +165,7 @@ class CachedLock(BaseLock):
             task_leases.register(block.task_id, block)
             if statement.manual:  # any other block is found through its statement
                 self._holds.add(block)
-                lease = self._holds.handle = _make_handle(lease)
+                lease = self._holds.handle = _make_handle(lease, self._holds.handle)
         except BaseException:
             block.abort()
             raise

@@ -334,3 +334,11 @@ def test_an_asyncio_lock_that_was_entered_and_dropped_is_reported(node, client, 
             assert await own.describe("x")
 
     asyncio.run(body())
+
+
+def test_a_cached_lock_that_is_entered_by_hand_returns_the_same_lease_again(client):
+    lock, leases = client.cached_lock("x", ttl=600, idle=600, tenure=600), []
+    for _ in range(2):
+        leases.append(lock.__enter__())
+        lock.__exit__(None, None, None)
+    assert leases[0] is leases[1]
