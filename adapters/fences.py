@@ -97,13 +97,17 @@ class Fences(Generic[L]):
 
         They may have been unlocked by a rollback to a savepoint, by a deadlock, or by a statement that commits.
         """
+        self.check_borrowed()
         for resource, lease in self._found:
-            if lease in ever_borrowed:
-                check_before_commit(lease)
             self._lock(resource, lease)
         if fences := [fence for fence, _ in self._found.values()]:
             with translate_contention(fences[0].name):
                 self._guard.prepare_commit(self._connection, fences)
+
+    def check_borrowed(self) -> None:
+        for _, lease in self._found:
+            if lease in ever_borrowed:
+                check_before_commit(lease)
 
     def _make_fence(self, resource: Resource, lease: L) -> Fence:
         # A reference to `self` would make a cycle, and keep a dropped connection from its pool.

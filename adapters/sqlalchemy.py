@@ -294,7 +294,8 @@ def prune(connection: Connection, keep: int = limits.FENCE_ROWS_KEPT) -> int:
 
     This commits, so pass a connection from `engine.connect()`. In asyncio, use `await connection.run_sync(prune)`.
 
-    If an old name is locked at that moment, it stops with GuardBusy, and the next run continues from there.
+    If an old name is locked at that moment, PostgreSQL skips it. On other databases, pruning stops with GuardBusy, and
+    the next run continues from there.
     """
     if not isinstance(cast(object, connection), Connection) or connection.in_transaction():
         raise BadRequest("prune commits in batches; pass a new connection, or use `await connection.run_sync(prune)`")

@@ -23,6 +23,8 @@ L = TypeVar("L", bound=Lease | AsyncLease)
 
 def exclusive_resources(name: ResourceSpec | BaseLease) -> tuple[Resource, ...]:
     """Return the resources to lock, in the order in which all transactions lock their fence rows."""
+    if isinstance(getattr(name, "lease", None), BaseLease):
+        raise BadRequest(f"a transaction cannot be fenced by a {type(name).__name__}; pass its lease")
     if isinstance(name, list) and not all(isinstance(item, Resource) for item in name):
         raise BadRequest('a path must be a tuple; for several names, pass [lessor.write("a"), lessor.write("b", 1)]')
     resources = name.resources if isinstance(name, BaseLease) else to_resources(name)

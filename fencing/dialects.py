@@ -48,8 +48,8 @@ class Statements:
     store: str
     limit_lock_waits: tuple[str, str]
     """Runs at the start and end of a transaction, so that it waits at most `seconds` for each lock."""
-    delete: str = "DELETE FROM {table} WHERE "
-    """Followed by a condition on some names. It must not lock other rows."""
+    delete: str = "DELETE FROM {table} WHERE %s"
+    """Takes a condition on some names. It must not lock other rows."""
     keep: str = ""
     """Exempts rows from `PRUNE_LIST`: the markers of `paths`, and the rows that they mark."""
     version: str = "token"
@@ -112,6 +112,8 @@ STATEMENTS: Final[dict[Dialect, Statements]] = {
         f"ON CONFLICT (name) DO NOTHING) {_READ_FLOOR}",
         store=_UPSERT,
         limit_lock_waits=("SET LOCAL lock_timeout = '{seconds}s'", ""),
+        # A long job's row is both the oldest and nearly always locked.
+        delete="DELETE FROM {table} WHERE name IN (SELECT name FROM {table} WHERE %s FOR UPDATE SKIP LOCKED)",
         version="CAST(xmin AS text)",
     ),
     "mariadb": Statements(
@@ -125,7 +127,7 @@ STATEMENTS: Final[dict[Dialect, Statements]] = {
         f"AND NOT EXISTS (SELECT 1 FROM {{table}} AS marker WHERE marker.name = CONCAT(fence.name, X'{MARKER.hex()}'))",
         read_floor=_READ_FLOOR,
         store="INSERT INTO {table} (name, token) VALUES ({name}, {token}) ON DUPLICATE KEY UPDATE token = {token}",
-        delete="DELETE {table} FROM {table} FORCE INDEX (PRIMARY) WHERE ",
+        delete="DELETE {table} FROM {table} FORCE INDEX (PRIMARY) WHERE %s",
         limit_lock_waits=(
             "SET @lessor_timeout = @@innodb_lock_wait_timeout, innodb_lock_wait_timeout = {seconds}",
             "SET innodb_lock_wait_timeout = @lessor_timeout",

@@ -156,7 +156,10 @@ class PostgreSqlPathGuard(PathGuard):
         return Tokens(*map(int, self._query_row(connection, self._select_tokens(fence), **values)[0]))
 
     def _select_tokens(self, fence: Fence) -> str:
-        own = f"coalesce(({READ} AND token > 0), (SELECT token FROM {{table}} WHERE name = ''), 0)"
+        row = (
+            "SELECT max(token) FROM {table} WHERE name = {name} AND token > 0"  # a snapshot may also have a pruned one
+        )
+        own = f"coalesce(({row}), (SELECT token FROM {{table}} WHERE name = ''), 0)"
         return _select_related(fence, self._IS_BELOW, f"ARRAY[{own}, {_AGGREGATES}, txid_current()]")
 
     def _write(self, connection: DbApiConnection, fence: Fence, *, is_first: bool) -> Tokens:
@@ -188,17 +191,20 @@ class PostgreSqlPathGuard(PathGuard):
             return found
         if not fence.is_held():
             raise fence.make_lost_error(self._read(connection, fence).newest_related)
-        if is_first:
-            self._check_snapshot(connection, fence, may_read=isolation != "serializable")
+        if is_first or fence.ancestors:  # a parent may have committed since a savepoint's rollback
+            self._check_snapshot(connection, fence, is_first=is_first, may_read=isolation != "serializable")
         return _UNREAD
 
-    def _check_snapshot(self, connection: DbApiConnection, fence: Fence, *, may_read: bool) -> None:
-        """Provoke a serialization failure if the row of a relative is newer than the snapshot."""
-        rows = "".join([f", ({{{key}}}, 0)" for key in fence.ancestors])
+    def _check_snapshot(self, connection: DbApiConnection, fence: Fence, *, is_first: bool, may_read: bool) -> None:
+        """Provoke a serialization failure if the row of a relative is newer than the snapshot.
+
+        Only the first check covers the floor and the children, because pruning changes those even under the locks.
+        """
+        rows = ", ".join(["('', 0)"] * is_first + [f"({{{key}}}, 0)" for key in fence.ancestors])
         self._execute(connection, "SAVEPOINT lessor_probe")
-        probe = f"INSERT INTO {{table}} (name, token) VALUES ('', 0){rows} ON CONFLICT (name) DO NOTHING"
+        probe = f"INSERT INTO {{table}} (name, token) VALUES {rows} ON CONFLICT (name) DO NOTHING"
         self._execute(connection, probe, **fence.ancestors)
-        if may_read:
+        if is_first and may_read:
             below = (
                 f"SELECT count(*) FROM (SELECT 1 FROM {{table}} WHERE {self._IS_BELOW} FOR SHARE SKIP LOCKED) AS below"
             )

@@ -220,7 +220,7 @@ class SqlGuard:
         The floor is kept in the row with the empty name. A holder that it rejects must acquire its lock again.
 
         Raises:
-            GuardBusy: a row is in use. Try again later.
+            GuardBusy: a row is in use. Try again later. On PostgreSQL, the row of a name is skipped instead.
             NoTransaction: the connection is in autocommit mode.
             BadRequest: `keep` is invalid, or the guard cannot use this kind of connection.
         """
@@ -278,7 +278,7 @@ class SqlGuard:
             values |= {f"name{index}": name, f"version{index}": version}
         column = self._statements.version
         matches = [f"(name = {{name{index}}} AND {column} = {{version{index}}})" for index in range(len(rows))]
-        self._execute(connection, self._statements.delete + " OR ".join(matches), **values)
+        self._execute(connection, self._statements.delete % " OR ".join(matches), **values)
 
     def _prune_markers(self, connection: DbApiConnection, ceiling: int) -> int:
         """Delete the markers (see `paths`) that have no rows below them. The next run can then prune their paths.

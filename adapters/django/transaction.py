@@ -170,7 +170,9 @@ class LockedTransaction:
     def __enter__(self) -> Lease:
         self._is_unused = False
         if callable(self._name):
-            raise BadRequest("a lock whose name is a function can only be used as a decorator; pass the name itself")
+            raise BadRequest(
+                "a lock whose name is a function can only be used as a decorator; pass the name itself, or a lease"
+            )
         block = _block(self._name, self._options)
         lease = block.__enter__()
         self._blocks.setdefault(current_task_id(), []).append(block)
@@ -308,11 +310,20 @@ class _ConnectionHooks:
             self._end()
 
     def savepoint_commit(self, original: Callable[[str], None], sid: str) -> None:
+        if self._fences is not None and only_test_case_is_open(self._connection):
+            try:
+                self._fences.check_borrowed()
+            except BaseException:
+                self._connection.savepoint_rollback(sid)
+                raise
+        self._end_savepoint(original, sid)
+
+    def _end_savepoint(self, original: Callable[[str], None], sid: str) -> None:
         original(sid)
         if only_test_case_is_open(self._connection):  # in production, this block would have been the outermost
             self._end()
 
-    savepoint_rollback = savepoint_commit
+    savepoint_rollback = _end_savepoint
 
     def _end(self, *, committed: bool = False) -> None:
         self._fences = None

@@ -93,15 +93,17 @@ def test_a_batch_locks_its_fence_again_after_a_savepoint(site, job, lease):
     assert free == [[]]
 
 
-@READ_COMMITTED
-def test_a_batch_notices_a_predecessor_that_commits_after_its_savepoint(site, job, observer):
+@on(*[("postgresql", level, "session+psycopg") for level in (None, "REPEATABLE READ", "SERIALIZABLE")])
+@pytest.mark.parametrize("other", [NAME, "account"])
+@pytest.mark.parametrize("by_name", [False, True])
+def test_a_predecessor_that_commits_after_a_savepoint_is_noticed(site, job, observer, other, by_name):
     with successor_on(site) as old:
-        lose_unnoticed(observer, old.roll_back_savepoint(lambda: old.lock(NAME, ttl=600)))
-        lease = observer.acquire(NAME, ttl=600)
-        _, balance = job.roll_back_savepoint(lambda: (job.lock(lease), job.read()))
+        lose_unnoticed(observer, old.roll_back_savepoint(lambda: old.lock(other, ttl=600)))
+        target = NAME if by_name else observer.acquire(NAME, ttl=600)
+        _, balance = job.roll_back_savepoint(lambda: (job.lock(target, ttl=600), job.read()))
         old.write(old.read() + 1)
         old.commit()
-    job.write(balance + 10)
+    job.execute(f"INSERT INTO account VALUES (2, {balance})")  # PostgreSQL itself would notice an update
     with pytest.raises(StaleSnapshot):
         job.commit()
 
@@ -156,6 +158,16 @@ def test_a_superseded_batch_commits_before_the_successor_reads(site, job, observ
     assert site.database.balance() == 21
 
 
+@ON_POSTGRESQL
+def test_a_lost_lease_is_stale_also_if_its_row_was_pruned_after_the_snapshot(site, job, observer, lease):
+    commit_batch(job, lease)
+    job.read()
+    site.prune()
+    lose_unnoticed(observer, lease)
+    with pytest.raises(StaleToken):
+        job.lock(lease)
+
+
 # --- the lease -------------------------------------------------------------------------------------------------------
 
 
@@ -190,6 +202,29 @@ def test_a_commit_fails_without_the_lease(site, job, observer, lease, end):
     assert site.database.balance() == 0
 
 
+@READ_COMMITTED
+def test_an_open_batch_does_not_hold_up_pruning(site, job, lease):
+    commit_batch(job, lease)
+    site.deposit("newer").result(60)
+    job.lock(lease)
+    assert site.prune() == 1
+    job.commit()
+
+
+@DJANGO
+def test_a_test_case_fails_like_production_if_the_lease_is_released_first(job, lease):
+    from django.db import transaction
+
+    from lessor.adapters.django import locked_transaction
+
+    test_case = transaction.atomic(job.alias)
+    test_case._from_testcase = True
+    with test_case:
+        with pytest.raises(lessor.LockMisused), job._atomic, lease, locked_transaction(lease, using=job.alias):
+            job.write(1)
+        assert job.read() == 0
+
+
 @EACH_API
 def test_only_exclusive_leases_are_accepted(site, job, observer):
     for resources in (lessor.read("a"), lessor.units("a", 1, 1), [lessor.write("a"), lessor.read("b")]):
@@ -198,7 +233,9 @@ def test_only_exclusive_leases_are_accepted(site, job, observer):
     with observer.lock_any(["a", "b", "c"], count=2) as lease:
         commit_batch(job, lease)
     assert site.database.run("SELECT token FROM lessor_fencing WHERE token > 0") == [(lease.token,)] * 2
-    commit_batch(job, observer.election("leader").campaign().lease)
+    with pytest.raises(lessor.BadRequest, match="pass its lease"):
+        job.lock(leadership := observer.election("leader").campaign())
+    commit_batch(job, leadership.lease)
 
 
 @on(("mariadb", None, "django session+pymysql"), ("mysql", None, "django"))

@@ -215,9 +215,14 @@ def test_pruning_gives_way_to_an_open_transaction(database, guard):
         write(database, guard, name, token)
     with closing(database.connect()) as holder, closing(database.connect()) as pruner:
         guard.admit(holder, "x", 3)
-        with pytest.raises(GuardBusy):
-            guard.prune(pruner, keep=0)
-        write(database, guard, "y", 1)
+        if database.kind == "postgresql":
+            assert guard.prune(pruner, keep=0) == 1
+            assert database.run("SELECT name FROM lessor_fencing WHERE name <> ''") == [("x",)]
+            write(database, guard, "y", 4)
+        else:
+            with pytest.raises(GuardBusy):
+                guard.prune(pruner, keep=0)
+            write(database, guard, "y", 1)
 
 
 def test_a_confirmed_holder_survives_pruning(database, guard, node):
