@@ -11,6 +11,7 @@ import lessor
 from lessor.fencing import SqlGuard, StaleSnapshot, StaleToken
 
 from ..docs.manual import example
+from ..support import databases
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from . import stacks
@@ -168,6 +169,17 @@ def test_a_lost_lease_is_stale_also_if_its_row_was_pruned_after_the_snapshot(sit
         job.lock(lease)
 
 
+@on(("sqlite", None, "session+pysqlite"), ("postgresql", None, "session+psycopg"))
+def test_a_lost_lease_does_not_lower_a_pruned_fence_even_if_its_caller_commits(site, job, observer, lease):
+    lose_unnoticed(observer, lease)
+    site.deposit().result(60)
+    site.prune()
+    with pytest.raises(StaleToken):
+        job.lock(lease)
+    job.commit()
+    assert (lease.token,) not in site.database.run("SELECT token FROM lessor_fencing")
+
+
 # --- the lease -------------------------------------------------------------------------------------------------------
 
 
@@ -271,6 +283,17 @@ def test_the_name_of_an_enclosing_lock_is_answered_with_advice(job, observer, ti
     with lessor.lock(lessor.read(*NAME)), pytest.raises(error) as caught:
         job.lock(NAME, timeout=timeout)
     assert "pass its lease" not in str(caught.value)
+
+
+@DJANGO
+def test_one_database_may_commit_twice_while_another_uses_the_lease(site, job, lease, request):
+    with closing(stacks.open_stack("django", databases.create("sqlite", request))) as other:
+        other.migrate()
+        other.lock(lease)
+        commit_batch(job, lease)
+        commit_batch(job, lease)
+        other.commit()
+    assert (site.database.balance(), lease.held) == (20, True)
 
 
 @DJANGO
