@@ -156,9 +156,8 @@ class PostgreSqlPathGuard(PathGuard):
         return Tokens(*map(int, self._query_row(connection, self._select_tokens(fence), **values)[0]))
 
     def _select_tokens(self, fence: Fence) -> str:
-        row = (
-            "SELECT max(token) FROM {table} WHERE name = {name} AND token > 0"  # a snapshot may also have a pruned one
-        )
+        # An old snapshot shows a pruned row next to the one just inserted, hence `max`.
+        row = "SELECT max(token) FROM {table} WHERE name = {name} AND token > 0"
         own = f"coalesce(({row}), (SELECT token FROM {{table}} WHERE name = ''), 0)"
         return _select_related(fence, self._IS_BELOW, f"ARRAY[{own}, {_AGGREGATES}, txid_current()]")
 

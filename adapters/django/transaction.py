@@ -161,8 +161,12 @@ class LockedTransaction:
 
         @functools.wraps(function)
         def wrapper(*args: Any, **kwargs: Any) -> Any:
-            name = name_of(args, kwargs) if callable(name_of) else name_of
-            with _block(name if isinstance(name, BaseLease) else exclusive_resources(name), options):
+            if callable(name_of):
+                name = name_of(args, kwargs)
+                locked = name if isinstance(name, BaseLease) else exclusive_resources(name)
+            else:
+                locked = name_of
+            with _block(locked, options):
                 return ensure_finished(function, function(*args, **kwargs))
 
         return cast("F", wrapper)

@@ -18,7 +18,7 @@ log = logging.getLogger("lessor.client.lock")
 L = TypeVar("L")
 T = TypeVar("T")
 
-_transactions: ContextVar[set[Callable[[], bool]]] = ContextVar("lessor_once_transactions")
+_transactions: ContextVar[dict[Callable[[], bool], None]] = ContextVar("lessor_once_transactions")
 """For each transaction that the work in progress has locked, a test of whether it is still open."""
 
 
@@ -50,8 +50,11 @@ def ensure_done(function: Callable[..., object], result: T) -> T:
 def report_transaction(is_open: Callable[[], bool]) -> None:
     """Tell the enclosing call of `once`, if there is one, that its work has locked a transaction."""
     if (transactions := _transactions.get(None)) is not None:
-        transactions.difference_update([earlier for earlier in list(transactions) if not earlier()])
-        transactions.add(is_open)
+        for earlier in reversed(list(transactions)):  # a long job must not keep one for each batch
+            if earlier():
+                break  # a transaction may lock thousands of names, and reports each
+            transactions.pop(earlier, None)
+        transactions[is_open] = None
 
 
 class TransactionWatch:
@@ -61,7 +64,7 @@ class TransactionWatch:
     """
 
     def __enter__(self) -> None:
-        self._transactions: set[Callable[[], bool]] = set()
+        self._transactions: dict[Callable[[], bool], None] = {}
         self._token = _transactions.set(self._transactions)
 
     def __exit__(self, exc_type: type[BaseException] | None, *_: object) -> None:

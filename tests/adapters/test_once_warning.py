@@ -9,6 +9,7 @@ from sqlalchemy.ext.asyncio import AsyncSession
 
 import lessor
 from lessor.adapters.sqlalchemy import lock_transaction
+from lessor.adapters.transactions import TransactionLeases
 
 from ..docs.manual import example
 from . import stacks
@@ -67,3 +68,18 @@ def test_the_guides_example_credits_once_after_a_failed_commit(site, caplog):
 
     assert asyncio.run(main()) == [{"credited": 5}] * 20
     assert (site.database.balance(), "still open" in caplog.text) == (5, False)
+
+
+def test_each_further_lock_does_not_check_all_earlier_ones(site, monkeypatch):
+    checks, is_open = [], TransactionLeases._is_open
+    monkeypatch.setattr(TransactionLeases, "_is_open", lambda *arguments: checks.append(1) or is_open(*arguments))
+
+    @lessor.once("pay", keep=600)
+    def pay():
+        with site.open() as transaction:
+            for _ in range(50):
+                transaction.lock(NAME, ttl=600)
+            transaction.commit()
+
+    pay()
+    assert 0 < len(checks) <= 2 * 50
