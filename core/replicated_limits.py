@@ -120,7 +120,7 @@ long queues would keep moving between two busy limits."""
 
 RESERVE_PERCENTS: Final = (0, 10, 15, 20)
 """How far permits, `once`, the marks of jobs and leases may exceed a limit that those before them have filled
-(`core/state/reserves.py`). With much more, the largest state would not fit in a snapshot."""
+(`core/state/quotas/reserves.py`). With much more, the largest state would not fit in a snapshot."""
 
 PERMIT_RESERVE_PERCENT: Final = 5
 """The share of a limit on bytes that permits may use outside it, while stored results take as much inside. It adds to
@@ -151,7 +151,7 @@ NAMESPACES_MAX: Final = 10_000
 """Explicitly created namespaces. Implicit ones store nothing and are not counted."""
 
 STATE_BYTES_MAX: Final = 512 * 1024 * 1024
-"""Total size of all records; beyond this, nothing can be added to the state (`core/state/size.py`). This is half of the
+"""Total size of all records; beyond this, nothing can be added to the state (`core/state/quotas/`). This is half of the
 largest snapshot. The other half is for the reserves (134 MB), and for what must never be rejected: sessions, so that a
 client can clean up (150 MB for 100,000 with the longest descriptions), their cached responses, and the reasons for
 broken leases."""

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 import sqlite_utils
 
 from ..core import limits
-from ..core.state.history import ArchivedBatch, revision_before
+from ..core.state.history.events import ArchivedBatch, revision_before
 from ..core.wire.events import Event, EventOrRun, encode_events
 from .database import Database, Row, Table, append_checksum
 

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 import sqlite_utils
 
 from ..core import limits
-from ..core.state.history import History, revision_before
+from ..core.state.history.events import History, revision_before
 from ..core.wire.events import EventOrRun, decode_events, encode_events
 from . import event_archive
 from .database import Database, Row, Table, append_checksum, checksum

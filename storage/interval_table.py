@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 import sqlite_utils
 
 from ..core.errors import Malformed
-from ..core.state import timeline
-from ..core.state.timeline import ClockSample, IntervalLog, SavedRing, parse_rows, parse_samples
+from ..core.state.history import timeline
+from ..core.state.history.timeline import ClockSample, IntervalLog, SavedRing, parse_rows, parse_samples
 from ..core.wire.codec import dumps, loads
 from .database import Database, Row, Table, checksum
 

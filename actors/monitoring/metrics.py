@@ -15,7 +15,7 @@ from ...core import release
 from ...core.diagnostics.conditions import ConditionKind, prevents_readiness
 from ...core.effects import Role
 from ...core.histogram import Histogram
-from ...core.state.statistics import Statistics
+from ...core.state.history.statistics import Statistics
 from ...core.wire.messages import Summary
 from ...core.wire.requests import Condition
 from ..acceptor import AcceptorShell

@@ -11,10 +11,10 @@ from typing import Any, Final, TypeAlias, TypeVar
 from .. import limits
 from ..effects import Effects
 from ..errors import Malformed
+from ..state.containers.steps import Steps
 from ..state.machine import StateMachine
-from ..state.size import record_bytes
-from ..state.snapshot_reader import read_snapshot
-from ..state.steps import Steps
+from ..state.persistence.snapshot_reader import read_snapshot
+from ..state.quotas.size import record_bytes
 from ..wire.messages import BeginInstall, DropRecords, StageRecords
 
 T = TypeVar("T")

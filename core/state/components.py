@@ -2,20 +2,20 @@
 
 from typing import Any
 
-from .absences import Absences
-from .access import AccessControl
-from .backlog import Backlog
-from .claims import Claims
+from .commands.access import AccessControl
+from .commands.backlog import Backlog
+from .commands.endings import Endings
+from .commands.semaphores import Semaphores
+from .containers.deadlines import Deadlines
 from .context import Context
-from .deadlines import Deadlines
-from .endings import Endings
-from .namespaces import Namespaces
-from .pins import Pins
 from .records import StateHeader
-from .registers import Registers
-from .semaphores import Semaphores
-from .sessions import Sessions
-from .tombstones import Tombstones
+from .tables.claims import Claims
+from .tables.namespaces import Namespaces
+from .tables.pins import Pins
+from .tables.registers import Registers
+from .tables.sessions import Sessions
+from .tables.tombstones import Tombstones
+from .waiters.absences import Absences
 from .waiters.scheduler import Scheduler
 
 

@@ -15,12 +15,12 @@ from ..wire.events import Event, EventOrRun, RenewalRun, expand_runs
 from ..wire.reasons import format_reason
 from ..wire.requests import Notice
 from ..wire.results import TOO_MANY, ClaimStatus, Details, Failed, Result
-from .mark_usage import MarkUsage, ScopeUsage
+from .history.statistics import Statistics
+from .history.timeline import IntervalLog
+from .quotas.mark_usage import MarkUsage, ScopeUsage
+from .quotas.reserves import LEASES, PERMITS, add_reserve, size_permit_reserve
+from .quotas.size import StateSize
 from .records import ClaimRecord, StateHeader
-from .reserves import LEASES, PERMITS, add_reserve, size_permit_reserve
-from .size import StateSize
-from .statistics import Statistics
-from .timeline import IntervalLog
 
 Key = tuple[str, tuple[str, ...]]
 """The namespace and path of a record."""

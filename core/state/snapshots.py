@@ -23,10 +23,10 @@ from ..wire.events import EventOrRun, count_events
 from ..wire.messages import BackupRequest, BackupResponse, FetchSnapshot, SnapshotChunk
 from ..wire.requests import BackupChunk
 from ..wire.routing import to_gateway, to_learner
+from .history.timeline import SavedRing
 from .machine import StateMachine
 from .records import count_snapshot_tables
-from .table import ChangeTracker
-from .timeline import SavedRing
+from .tables.table import ChangeTracker
 
 BLOCK_RECORDS = 1000
 """Encoded records are stored in blocks of this size, so that no single step has to copy all of them."""

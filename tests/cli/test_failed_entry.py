@@ -11,7 +11,7 @@ from lessor.actors import node as current
 from lessor.cli import exit_codes
 from lessor.cli.commands.serve_exit import choose_exit_code
 from lessor.core.paxos.entry_failure import EntryFailed
-from lessor.core.state.access import AccessControl
+from lessor.core.state.commands.access import AccessControl
 from lessor.core.state.queries.scheduler import QueryScheduler
 from lessor.core.wire import versions
 

@@ -324,7 +324,7 @@ MUTANTS = {
 def test_the_checks_above_catch_a_rule_that_allows_too_much(mutant: str, monkeypatch: pytest.MonkeyPatch) -> None:
     name, wrong = MUTANTS[mutant]
     monkeypatch.setattr(permissions, name, wrong)
-    monkeypatch.setattr(f"lessor.core.state.access.{name}", wrong)
+    monkeypatch.setattr(f"lessor.core.state.commands.access.{name}", wrong)
     with pytest.raises(AssertionError):
         test_the_paths_of_a_lease_decide_who_may_end_it()
 

@@ -5,7 +5,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.saving import clear_changes, count_changes, take_changes
+from lessor.core.state.persistence.saving import clear_changes, count_changes, take_changes
 from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (

@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.state import deadlocks, wait_cycles
+from lessor.core.state.waiters.deadlocks import cycles as wait_cycles
+from lessor.core.state.waiters.deadlocks import detector as deadlocks
 from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import FOREVER, Adopt, Cancel, Claim, ClaimAny

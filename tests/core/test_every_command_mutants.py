@@ -11,16 +11,16 @@ import pytest
 from lessor.core import permissions
 from lessor.core.errors import InvariantBroken, Malformed
 from lessor.core.paxos.entry_failure import EntryFailed
-from lessor.core.state import transactions
-from lessor.core.state.absences import Absences
-from lessor.core.state.access import NO_RULE, AccessControl
-from lessor.core.state.claim_checks import ClaimChecks
-from lessor.core.state.claim_commands import ClaimCommands
-from lessor.core.state.endings import Endings
-from lessor.core.state.mark_commands import MarkCommands
-from lessor.core.state.mark_results import MarkResults
-from lessor.core.state.pins import Pins
+from lessor.core.state.commands import transactions
+from lessor.core.state.commands.access import NO_RULE, AccessControl
+from lessor.core.state.commands.claim_checks import ClaimChecks
+from lessor.core.state.commands.claims import ClaimCommands
+from lessor.core.state.commands.endings import Endings
+from lessor.core.state.commands.mark_results import MarkResults
+from lessor.core.state.commands.marks import MarkCommands
 from lessor.core.state.queries.timelines import TimelineQueries
+from lessor.core.state.tables.pins import Pins
+from lessor.core.state.waiters.absences import Absences
 from lessor.core.state.waiters.permits import PermitWaiters
 from lessor.core.state.waiters.scheduler import Scheduler
 from lessor.core.wire import compat, versions

@@ -5,7 +5,7 @@ from functools import reduce
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.fit_tree import FitTree, find_first, insert, remove
+from lessor.core.state.containers.fit_tree import FitTree, find_first, insert, remove
 from lessor.core.wire.codec import INT_MAX
 
 

@@ -3,9 +3,9 @@
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.history import ArchivedBatch, History, PageBuilder
+from lessor.core.state.containers.work import Meter
+from lessor.core.state.history.events import ArchivedBatch, History, PageBuilder
 from lessor.core.state.records import StateHeader
-from lessor.core.state.work import Meter
 from lessor.core.wire.codec import dumps
 from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.events import Event, encode_events

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.access import all_visible
+from lessor.core.state.commands.access import all_visible
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.restore import build_initial_state
 from lessor.core.wire import versions

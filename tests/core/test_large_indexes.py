@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from lessor.core import limits
-from lessor.core.state import sorted_set
-from lessor.core.state.deadlines import LEASE_ENDS, Deadlines
+from lessor.core.state.containers import sorted_set
+from lessor.core.state.containers.deadlines import LEASE_ENDS, Deadlines
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import commands as c
 

@@ -6,9 +6,9 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.latest_events import LatestEvents, find_latest_events
-from lessor.core.state.history import History, PageBuilder
+from lessor.core.state.containers.work import Meter
+from lessor.core.state.history.events import History, PageBuilder
 from lessor.core.state.records import StateHeader
-from lessor.core.state.work import Meter
 from lessor.core.wire.codec import INT_MAX
 from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.events import Event

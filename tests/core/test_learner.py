@@ -13,9 +13,9 @@ from lessor.core.errors import Corrupt
 from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.persistence.saving import clear_changes, take_changes
 from lessor.core.state.queries.scheduler import QueryScheduler
 from lessor.core.state.records import StateHeader
-from lessor.core.state.saving import clear_changes, take_changes
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
 from lessor.core.wire.entries import Batch, Lead, NoOp

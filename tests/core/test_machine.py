@@ -6,7 +6,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.size import reply_bytes
+from lessor.core.state.quotas.size import reply_bytes
 from lessor.core.wire.codec import INT_MAX, encode
 from lessor.core.wire.commands import FOREVER, Cancel, Claim, CloseSession, OpenSession, Operation, Ping, Release, Renew
 from lessor.core.wire.resources import Mode, Resource

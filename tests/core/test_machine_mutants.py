@@ -10,17 +10,17 @@ from unittest import mock
 import pytest
 
 from lessor.core import limits
-from lessor.core.state import loading
-from lessor.core.state.claim_commands import ClaimCommands
-from lessor.core.state.claims import Claims
+from lessor.core.state.commands.claims import ClaimCommands
+from lessor.core.state.commands.endings import Endings
 from lessor.core.state.context import Context
-from lessor.core.state.endings import Endings
-from lessor.core.state.history import History
+from lessor.core.state.history.events import History
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.pins import Pins
-from lessor.core.state.queues import Queues
-from lessor.core.state.sessions import Session, Sessions
-from lessor.core.state.tombstones import Tombstones
+from lessor.core.state.persistence import loading
+from lessor.core.state.tables.claims import Claims
+from lessor.core.state.tables.pins import Pins
+from lessor.core.state.tables.queues import Queues
+from lessor.core.state.tables.sessions import Session, Sessions
+from lessor.core.state.tables.tombstones import Tombstones
 from lessor.core.state.waiters.scheduler import Scheduler
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Lead

@@ -12,8 +12,8 @@ from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Malformed
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.persistence.saving import to_primitives
 from lessor.core.state.records import StateHeader
-from lessor.core.state.saving import to_primitives
 from lessor.core.wire.codec import dumps, encode, loads, to_list
 from lessor.core.wire.commands import (
     FOREVER,

@@ -6,10 +6,11 @@ from random import Random
 import pytest
 
 from lessor.core import limits
-from lessor.core.state import mark_prefixes, sorted_set
-from lessor.core.state.access import all_visible
+from lessor.core.state.commands.access import all_visible
+from lessor.core.state.containers import sorted_set
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import MarkRecord
+from lessor.core.state.tables.marks import prefixes as mark_prefixes
 from lessor.core.wire.commands import ListMarks
 from lessor.core.wire.resources import Resource
 

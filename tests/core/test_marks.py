@@ -8,8 +8,8 @@ import pytest
 from lessor.core import limits
 from lessor.core.errors import BadRequest, Malformed
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.persistence.saving import to_primitives
 from lessor.core.state.restore import find_longest_lease
-from lessor.core.state.saving import to_primitives
 from lessor.core.wire import causes, versions
 from lessor.core.wire import commands as c
 from lessor.core.wire.access import Allow, Grant, Right

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from lessor.core.state import passed_over
-from lessor.core.state.sorted_queue import AppendQueue, SortedQueue
+from lessor.core.state.containers.sorted_queue import AppendQueue, SortedQueue
+from lessor.core.state.tables import passed_over
 from lessor.core.wire.codec import INT_MAX
 
 

@@ -8,7 +8,7 @@ import pytest
 from lessor.client.views import build_lease_view
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.saving import clear_changes
+from lessor.core.state.persistence.saving import clear_changes
 from lessor.core.wire import versions
 from lessor.core.wire.commands import (
     ANY_VERSION,

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from lessor.core.state.queues import _EMPTY, Queues
+from lessor.core.state.tables.queues import _EMPTY, Queues
 from lessor.core.wire.resources import Mode, Resource, covers, drop_covered
 
 from ..support.model.naive_queues import Lockstep, NaiveClaim, NaiveQueues, Path, overlap

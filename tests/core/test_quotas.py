@@ -14,9 +14,9 @@ import pytest
 from lessor.core import limits
 from lessor.core.effects import ClientConnection
 from lessor.core.gateway.rate_limit import RateLimiter, can_overdraw
-from lessor.core.state import claims, sessions
 from lessor.core.state.context import Context, failed
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.tables import claims, sessions
 from lessor.core.wire import versions
 from lessor.core.wire.access import UNCHANGED, Allow, Quota, Revoke
 from lessor.core.wire.commands import (

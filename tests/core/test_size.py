@@ -7,6 +7,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.quotas.size import record_bytes, reply_bytes
 from lessor.core.state.records import (
     ClaimRecord,
     NamespaceRecord,
@@ -16,7 +17,6 @@ from lessor.core.state.records import (
     SessionRecord,
     TombstoneRecord,
 )
-from lessor.core.state.size import record_bytes, reply_bytes
 from lessor.core.wire.codec import dumps, encode, to_list
 from lessor.core.wire.commands import (
     ANY_VERSION,

@@ -9,7 +9,7 @@ from lessor.core import limits
 from lessor.core.effects import Address, ClientConnection, Effects, Role, Send
 from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.saving import clear_changes
+from lessor.core.state.persistence.saving import clear_changes
 from lessor.core.state.snapshots import READER_IDLE_MS, SnapshotSender, make_snapshot
 from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps, to_list

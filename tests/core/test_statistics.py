@@ -4,8 +4,8 @@ from collections import Counter
 
 from lessor.core import limits
 from lessor.core.histogram import Histogram
+from lessor.core.state.history.statistics import LOSS_CAUSES, QUEUE_POSITION_BUCKETS, Statistics
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.statistics import LOSS_CAUSES, QUEUE_POSITION_BUCKETS, Statistics
 from lessor.core.wire import versions
 from lessor.core.wire.commands import (
     FOREVER,

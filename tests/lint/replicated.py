@@ -17,16 +17,17 @@ ENTRY_POINTS = ("state.machine", "wire.validation")
 """An entry is applied by the first. The second decides what it may contain, and the first relies on that."""
 
 QUERIES_AND_METRICS = frozenset(
-    "bookkeeping histogram search state.mark_prefixes state.queries.blockers state.queries.evaluation "
-    "state.queries.scheduler state.queries.timelines state.statistics state.work text wire.labels".split()
+    "bookkeeping histogram search state.tables.marks.prefixes state.queries.blockers state.queries.evaluation "
+    "state.queries.scheduler state.queries.timelines state.history.statistics state.containers.work text "
+    "wire.labels".split()
 )
 """Modules that the state machine imports, but that never change the state. They may use any limit."""
 
 FOR_RESPONSES = {
-    "state.access": "KEYS_PAGE_MAX",
-    "state.history": "LIST_SEARCH_MAX PAGE_BYTES_FOR_CLIENTS QUERY_WORK_PER_TURN",
+    "state.commands.access": "KEYS_PAGE_MAX",
+    "state.history.events": "LIST_SEARCH_MAX PAGE_BYTES_FOR_CLIENTS QUERY_WORK_PER_TURN",
     "state.queries.mark_listing": "LIST_SEARCH_MAX PAGE_BYTES_FOR_CLIENTS",
-    "state.paging": "LIST_SEARCH_MAX PAGE_BYTES PAGE_BYTES_FOR_CLIENTS",
+    "state.tables.paging": "LIST_SEARCH_MAX PAGE_BYTES PAGE_BYTES_FOR_CLIENTS",
     "state.queries.redaction": "LIST_PAGE_MAX",
     "wire.access": "LIST_PAGE_MAX",
     "wire.commands": "LIST_PAGE_MAX",
@@ -40,9 +41,9 @@ FOR_RESPONSES = {
 
 NOT_PINNED = frozenset(
     "wire.inspection.NOT_UPGRADED wire.names.NAME_NEEDS_UPGRADE wire.reasons._HOW_TO_ALLOW "
-    "wire.reasons.HOW_TO_CLEAR_MARKS state.mark_usage._TOKEN_BITS state.sorted_set.CHUNK_SIZE "
-    "state.passed_over.SHORT_QUEUE state.passed_over.CHANGES_MAX "
-    "state.wait_cycles.BACKWARD_STEPS_MAX state.wait_cycles.FORWARD_STEPS_MAX "
+    "wire.reasons.HOW_TO_CLEAR_MARKS state.quotas.mark_usage._TOKEN_BITS state.containers.sorted_set.CHUNK_SIZE "
+    "state.tables.passed_over.SHORT_QUEUE state.tables.passed_over.CHANGES_MAX "
+    "state.waiters.deadlocks.cycles.BACKWARD_STEPS_MAX state.waiters.deadlocks.cycles.FORWARD_STEPS_MAX "
     "wire.codec._RECURRING_CACHED wire.traits.NEEDS_VERSION_9 wire.traits.NEEDS_VERSION_10 wire.versions.LATEST".split()
 )
 """Texts that are never stored, the tuning of indexes and shortcuts, and the number that a new version raises."""

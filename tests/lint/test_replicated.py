@@ -62,7 +62,7 @@ def test_every_replicated_value_is_pinned() -> None:
 
 def test_the_code_that_applies_entries_uses_only_replicated_limits() -> None:
     modules, replicated, problems = find_applying_modules(), set(list_replicated_limits()), []
-    assert {"permissions", "state.claims", "state.history", "wire.codec", *FOR_RESPONSES} <= set(modules)
+    assert {"permissions", "state.tables.claims", "state.history.events", "wire.codec", *FOR_RESPONSES} <= set(modules)
     for module in modules:
         allowed = replicated | set(FOR_RESPONSES.get(module, "").split())
         problems += tunable_limit_problems(f"core/{module.replace('.', '/')}.py", source_of(module), allowed)

@@ -12,8 +12,8 @@ from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.paxos.rollback import PeerJournals, PeerPositions, RollbackCheckingAcceptor, next_boot_id
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.persistence.saving import clear_changes, take_changes, to_primitives
 from lessor.core.state.records import StateHeader
-from lessor.core.state.saving import clear_changes, take_changes, to_primitives
 from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps, from_list, loads
 from lessor.core.wire.events import Event

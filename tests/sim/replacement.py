@@ -15,8 +15,8 @@ from lessor.client.sansio.records import LeaseRecord
 from lessor.core.ballot import Ballot
 from lessor.core.paxos.bootstrap import initial_members
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.persistence.saving import to_primitives
 from lessor.core.state.restore import build_initial_state
-from lessor.core.state.saving import to_primitives
 from lessor.core.wire.entries import Batch, Lead
 
 from .checkers.base import Checker

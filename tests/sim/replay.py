@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from lessor.core import limits
-from lessor.core.state.claims import Claims
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.tables.claims import Claims
 from lessor.core.wire.codec import decode, dumps, to_list
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.traits import QUERIES

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.history import History
+from lessor.core.state.history.events import History
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.commands import ReadEvents

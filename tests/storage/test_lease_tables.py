@@ -13,8 +13,8 @@ import pytest
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Corrupt, InvariantBroken
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.persistence.saving import count_changes
 from lessor.core.state.records import RECORD_KINDS, ClaimRecord, SessionRecord, StateHeader
-from lessor.core.state.saving import count_changes
 from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from lessor.core import limits
-from lessor.core.state.saving import clear_changes, take_changes
+from lessor.core.state.persistence.saving import clear_changes, take_changes
 from lessor.core.wire import versions
 from lessor.core.wire.commands import Pin, RenewMany, Unpin
 from lessor.core.wire.events import expand_runs

@@ -6,10 +6,10 @@ from typing import Any
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.state.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, SESSION_ENDS, WAIT_ENDS
+from lessor.core.state.containers.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, SESSION_ENDS, WAIT_ENDS
+from lessor.core.state.containers.steps import finish
 from lessor.core.state.machine import Outcome, StateMachine
-from lessor.core.state.record_checks import check_conflicts, check_records
-from lessor.core.state.steps import finish
+from lessor.core.state.persistence.record_checks import check_conflicts, check_records
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Revoke, Right
 from lessor.core.wire.codec import encode

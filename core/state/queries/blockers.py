@@ -13,17 +13,17 @@ from ... import limits
 from ...wire.labels import split_label
 from ...wire.resources import WRITE, Resource, find_relative, overlaps
 from ...wire.results import Blocker, Blockers, ClaimInfo
-from ..access import Visibility
-from ..claims import Claims
-from ..marks import as_lease
-from ..paging import claim_bytes
-from ..pins import Pins
-from ..queues import NO_BLOCKER, Queues
+from ..commands.access import Visibility
+from ..containers.work import Meter
 from ..records import ClaimRecord, TombstoneRecord
-from ..sessions import Sessions
-from ..tombstones import ALL_NAMESPACES, Tombstones, describe_tombstone
+from ..tables.claims import Claims
+from ..tables.marks.table import as_lease
+from ..tables.paging import claim_bytes
+from ..tables.pins import Pins
+from ..tables.queues import NO_BLOCKER, Queues
+from ..tables.sessions import Sessions
+from ..tables.tombstones import ALL_NAMESPACES, Tombstones, describe_tombstone
 from ..waiters.permits import PermitWaiters
-from ..work import Meter
 
 
 class BlockerSearch:

@@ -54,21 +54,21 @@ from ...wire.results import (
     TombstoneInfo,
     Valid,
 )
-from ..access import Visibility, all_visible
-from ..claims import Claims
+from ..commands.access import Visibility, all_visible
+from ..commands.semaphores import Semaphores
+from ..containers.work import COPIES_PER_UNIT, PATH_COST, QUERY_COST, ROW_COST, Meter, Sliced
 from ..context import Context, Key
-from ..history import History, PageBuilder
-from ..marks import as_lease
-from ..namespaces import Namespaces
-from ..paging import claim_bytes, limit_by_paths, paginate, paginate_claims, slice_after
-from ..pins import Pins
+from ..history.events import History, PageBuilder
 from ..records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, SessionRecord, TombstoneRecord
-from ..registers import Registers
-from ..semaphores import Semaphores
-from ..sessions import Sessions
-from ..tombstones import Tombstones, describe_tombstone, is_listed
+from ..tables.claims import Claims
+from ..tables.marks.table import as_lease
+from ..tables.namespaces import Namespaces
+from ..tables.paging import claim_bytes, limit_by_paths, paginate, paginate_claims, slice_after
+from ..tables.pins import Pins
+from ..tables.registers import Registers
+from ..tables.sessions import Sessions
+from ..tables.tombstones import Tombstones, describe_tombstone, is_listed
 from ..waiters.permits import PermitWaiters
-from ..work import COPIES_PER_UNIT, PATH_COST, QUERY_COST, ROW_COST, Meter, Sliced
 from .blockers import BlockerSearch
 from .mark_listing import list_marks, read_result
 from .scheduler import Slices

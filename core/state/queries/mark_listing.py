@@ -6,12 +6,12 @@ from itertools import islice
 from ... import limits
 from ...wire.commands import ListMarks, ReadResult
 from ...wire.results import MarkInfo, MarkPage, NotHeld, StoredResult
-from ..access import Visibility, all_visible
-from ..mark_usage import ScopeUsage
-from ..marks import Marks
+from ..commands.access import Visibility, all_visible
+from ..containers.work import BYTES_PER_UNIT, ROW_COST, Meter
+from ..quotas.mark_usage import ScopeUsage
+from ..quotas.size import record_bytes
 from ..records import MarkRecord
-from ..size import record_bytes
-from ..work import BYTES_PER_UNIT, ROW_COST, Meter
+from ..tables.marks.table import Marks
 
 
 def list_marks(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter) -> MarkPage:

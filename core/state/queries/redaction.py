@@ -28,10 +28,10 @@ from ...wire.results import (
     Pong,
     Result,
 )
-from ..access import Visibility, refusal_path
-from ..claims import Claims
+from ..commands.access import Visibility, refusal_path
 from ..records import ClaimRecord, TombstoneRecord
-from ..tombstones import Tombstones
+from ..tables.claims import Claims
+from ..tables.tombstones import Tombstones
 
 HIDDEN_BLOCKER: Final = Denied("", 0, 0, "it is blocked by a claim that the key of this client may not see")
 

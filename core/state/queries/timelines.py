@@ -16,14 +16,14 @@ from ...bookkeeping import READY_PATH, Listing
 from ...permissions import find_job
 from ...wire.inspection import Activity, Bucket, Interval, Lane, ReadActivity, ReadTimeline, Scope, Timeline, TimeRange
 from ...wire.resources import Mode, Resource, overlaps
-from ..access import Visibility, all_visible
-from ..claims import Claims
+from ..commands.access import Visibility, all_visible
+from ..containers.work import PATH_COST, ROW_COST, Meter, Sliced
 from ..context import Key
-from ..marks import as_lease
-from ..paging import limit_by_paths
+from ..history.timeline import CLAIM, END, LOSSES, MODE, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
 from ..records import ClaimRecord
-from ..timeline import CLAIM, END, LOSSES, MODE, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
-from ..work import PATH_COST, ROW_COST, Meter, Sliced
+from ..tables.claims import Claims
+from ..tables.marks.table import as_lease
+from ..tables.paging import limit_by_paths
 
 _get_key: Final = itemgetter(NAMESPACE, PATH)
 

@@ -3,10 +3,10 @@
 from abc import ABC, abstractmethod
 
 from ...wire.resources import Resource
-from ..claims import Claims
 from ..context import Context
 from ..records import ClaimRecord
-from ..sessions import Sessions
+from ..tables.claims import Claims
+from ..tables.sessions import Sessions
 from .postponed import Postponed
 
 

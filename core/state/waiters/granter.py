@@ -1,10 +1,10 @@
 """Turns a claim into a lease. Every lease passes through `Granter.grant`, whether or not it had to wait."""
 
-from ..claims import Claims
+from ..containers.deadlines import LEASE_ENDS, Deadlines
 from ..context import Context
-from ..deadlines import LEASE_ENDS, Deadlines
 from ..records import ClaimRecord
-from ..tombstones import Tombstones
+from ..tables.claims import Claims
+from ..tables.tombstones import Tombstones
 from .observers import Observers
 
 

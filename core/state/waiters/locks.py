@@ -2,11 +2,11 @@
 
 from ... import limits
 from ...wire.resources import Resource
-from ..claims import Claims
 from ..context import Context
-from ..queues import Queues
 from ..records import ClaimRecord
-from ..sessions import Sessions
+from ..tables.claims import Claims
+from ..tables.queues import Queues
+from ..tables.sessions import Sessions
 from .base import Waiters
 from .granter import Granter
 from .postponed import Postponed

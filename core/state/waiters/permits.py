@@ -13,12 +13,12 @@ from ...wire import causes, versions
 from ...wire.codec import INT_MAX
 from ...wire.commands import Claim, ClaimPermits
 from ...wire.resources import COUNT, Resource
-from ..claims import Claims
 from ..context import Context
-from ..permit_queues import choose_queues, list_queued
 from ..records import ClaimRecord
-from ..sessions import Sessions
-from ..tombstones import Tombstones
+from ..tables.claims import Claims
+from ..tables.marks.permit_queues import choose_queues, list_queued
+from ..tables.sessions import Sessions
+from ..tables.tombstones import Tombstones
 from .base import Waiters
 from .postponed import Postponed
 

@@ -6,8 +6,8 @@ Searching a large pool is real work, so it costs budget even if it finds nothing
 from itertools import islice
 
 from ...wire.resources import Resource
-from ..pools import search_cost, spread
 from ..records import ClaimRecord
+from ..tables.pools import search_cost, spread
 from .locks import LockWaiters
 
 

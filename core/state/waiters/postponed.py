@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from itertools import filterfalse
 
 from ...wire import versions
-from ..claims import Claims
 from ..context import Context
 from ..records import ClaimRecord
+from ..tables.claims import Claims
 
 
 class Postponed:

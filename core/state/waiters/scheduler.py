@@ -10,15 +10,15 @@ from ...wire import causes
 from ...wire.commands import FOREVER
 from ...wire.resources import COUNT, WRITE, Resource
 from ...wire.results import ClaimPhase, ClaimStatus, Result
-from ..claims import Claims, Ending
+from ..containers.deadlines import WAIT_ENDS, Deadlines
 from ..context import Context
-from ..deadlines import WAIT_ENDS, Deadlines
-from ..deadlocks import DeadlockDetector
-from ..pools import search_cost
 from ..records import ClaimRecord, MarkRecord
-from ..sessions import Sessions
-from ..tombstones import Tombstones
+from ..tables.claims import Claims, Ending
+from ..tables.pools import search_cost
+from ..tables.sessions import Sessions
+from ..tables.tombstones import Tombstones
 from .base import Waiters
+from .deadlocks.detector import DeadlockDetector
 from .granter import Granter
 from .locks import LockWaiters
 from .observers import Observers

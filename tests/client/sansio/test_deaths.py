@@ -5,7 +5,7 @@ from unittest import mock
 import pytest
 
 from lessor.client.sansio.deaths import DeathReporter
-from lessor.core.state.deaths import Deaths
+from lessor.core.state.commands.deaths import Deaths
 from lessor.core.wire import versions
 from lessor.core.wire.commands import BindSession, EndSession, Ping
 from lessor.core.wire.results import DeathsReported

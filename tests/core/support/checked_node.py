@@ -15,7 +15,7 @@ from lessor.core.gateway import Gateway
 from lessor.core.gateway.host_reports import HostReport
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.peer_policy import NodeSettings
-from lessor.core.state.access import all_visible
+from lessor.core.state.commands.access import all_visible
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.snapshots import SnapshotJob, make_snapshot
 from lessor.core.wire import versions

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from lessor.client.sansio.records import LeaseRecord
 from lessor.core.effects import Role, Send
 from lessor.core.state.machine import Outcome, StateMachine
-from lessor.core.state.saving import to_primitives
+from lessor.core.state.persistence.saving import to_primitives
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
 from lessor.core.wire.requests import Busy

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from typing import Any
 from unittest import mock
 
-from lessor.core.state.claims import Claims
+from lessor.core.state.commands.endings import Endings
 from lessor.core.state.context import Context
-from lessor.core.state.endings import Endings
+from lessor.core.state.tables.claims import Claims
 
 from ..mutants.registry import _replacing
 from .checkers.p1_restore import RestoreEquivalence

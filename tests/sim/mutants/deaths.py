@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from typing import Any
 from unittest import mock
 
-from lessor.core.state.claim_commands import ClaimCommands
-from lessor.core.state.claims import Claims
-from lessor.core.state.sessions import Sessions
+from lessor.core.state.commands.claims import ClaimCommands
+from lessor.core.state.tables.claims import Claims
+from lessor.core.state.tables.sessions import Sessions
 
 from ..checkers.p4_duration import MinimumDuration
 from ..deaths.checkers import FreedLeases, TrueDeaths

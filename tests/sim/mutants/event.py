@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 from unittest import mock
 
-from lessor.core.state.history import History
+from lessor.core.state.history.events import History
 from lessor.core.wire.events import Event
 
 from ..checkers.p1_agreement import Agreement

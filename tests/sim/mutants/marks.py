@@ -10,16 +10,18 @@ from lessor.client.sansio.acquire import AcquireTable
 from lessor.client.shared import periods
 from lessor.client.states import Loss
 from lessor.core import limits
-from lessor.core.state import loading, mark_commands, restore
-from lessor.core.state.claim_commands import ClaimCommands
+from lessor.core.state import restore
+from lessor.core.state.commands import marks as mark_commands
+from lessor.core.state.commands.claims import ClaimCommands
+from lessor.core.state.commands.marks import MarkCommands
+from lessor.core.state.commands.pools import PoolClaims
 from lessor.core.state.context import Context, failed
-from lessor.core.state.elapsed_marks import ElapsedMarks
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.mark_commands import MarkCommands
-from lessor.core.state.mark_index import Window
-from lessor.core.state.marks import Marks, as_lease
-from lessor.core.state.pool_claims import PoolClaims
+from lessor.core.state.persistence import loading
 from lessor.core.state.records import MarkRecord
+from lessor.core.state.tables.marks.index import Window
+from lessor.core.state.tables.marks.table import Marks, as_lease
+from lessor.core.state.waiters.elapsed_marks import ElapsedMarks
 from lessor.core.state.waiters.permits import PermitWaiters
 from lessor.core.state.waiters.scheduler import Scheduler
 from lessor.core.wire import causes

@@ -5,12 +5,12 @@ from typing import Any, Final
 from unittest import mock
 
 from lessor.client.shared import refusals
-from lessor.core.state import permit_queues
+from lessor.core.state.commands.marks import MarkCommands
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.mark_commands import MarkCommands
-from lessor.core.state.mark_index import Window
-from lessor.core.state.marks import Marks
 from lessor.core.state.records import ClaimRecord, MarkRecord
+from lessor.core.state.tables.marks import permit_queues
+from lessor.core.state.tables.marks.index import Window
+from lessor.core.state.tables.marks.table import Marks
 from lessor.core.state.waiters.permits import PermitWaiters
 from lessor.core.state.waiters.scheduler import Scheduler
 from lessor.core.wire.commands import AdjustPermit, Command

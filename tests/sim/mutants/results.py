@@ -5,11 +5,11 @@ from typing import Any, Final
 
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.shared import stored_results
-from lessor.core.state import marks
+from lessor.core.state.commands.mark_results import MarkResults
 from lessor.core.state.context import failed
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.mark_results import MarkResults
 from lessor.core.state.queries import evaluation
+from lessor.core.state.tables.marks import table as marks
 from lessor.core.wire.commands import Complete, CompleteLate, ReadResult
 from lessor.core.wire.results import TOO_MANY, Denied, StoredResult
 

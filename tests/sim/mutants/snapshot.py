@@ -6,7 +6,7 @@ from unittest import mock
 from lessor.core.effects import Effects
 from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.table import ChangeTracker
+from lessor.core.state.tables.table import ChangeTracker
 
 from ..checkers.p1_agreement import Agreement
 from .registry import _mutant

@@ -10,20 +10,20 @@ from lessor.client.sansio.protocol import Protocol
 from lessor.core import limits
 from lessor.core.gateway import Gateway
 from lessor.core.gateway.connections import SessionConnections
-from lessor.core.state import mark_commands
-from lessor.core.state.absences import Absences
-from lessor.core.state.claim_commands import ClaimCommands
-from lessor.core.state.deadlocks import DeadlockDetector
-from lessor.core.state.endings import Endings
+from lessor.core.state.commands import marks as mark_commands
+from lessor.core.state.commands.claims import ClaimCommands
+from lessor.core.state.commands.endings import Endings
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.mark_index import Window
-from lessor.core.state.passed_over import PassedOver
-from lessor.core.state.pools import Pools
-from lessor.core.state.queues import Queues
 from lessor.core.state.records import ClaimRecord
-from lessor.core.state.sessions import Session, Sessions
-from lessor.core.state.wait_graph import WaitGraph
+from lessor.core.state.tables.marks.index import Window
+from lessor.core.state.tables.passed_over import PassedOver
+from lessor.core.state.tables.pools import Pools
+from lessor.core.state.tables.queues import Queues
+from lessor.core.state.tables.sessions import Session, Sessions
+from lessor.core.state.waiters.absences import Absences
 from lessor.core.state.waiters.base import Waiters
+from lessor.core.state.waiters.deadlocks.detector import DeadlockDetector
+from lessor.core.state.waiters.deadlocks.graph import WaitGraph
 from lessor.core.state.waiters.permits import PermitWaiters
 from lessor.core.state.waiters.pools import PoolWaiters
 from lessor.core.state.waiters.scheduler import Scheduler

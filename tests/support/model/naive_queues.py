@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from lessor.core.state.queues import Queues
+from lessor.core.state.tables.queues import Queues
 from lessor.core.wire.resources import Mode, Resource
 
 Path = tuple[str, ...]

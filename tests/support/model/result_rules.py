@@ -6,8 +6,8 @@ A result is part of a `Mark`, so those rules already check that it is set with i
 from collections.abc import Iterator
 
 from lessor.core import limits
+from lessor.core.state.quotas.size import record_bytes, reply_bytes
 from lessor.core.state.records import ClaimRecord
-from lessor.core.state.size import record_bytes, reply_bytes
 from lessor.core.wire import versions
 from lessor.core.wire.access import Right
 from lessor.core.wire.commands import ReadResult
