@@ -1,4 +1,4 @@
-"""Records logs with their results, which later releases must reproduce in `tests/core/test_versions.py` (P1).
+"""Records logs with their results, which later releases must reproduce in `tests/core/state/test_versions.py` (P1).
 
 It records the latest state version of the lessor that it imports, into `tests/core/data/log-version-N.bin`. To record
 an earlier release, export it with `git archive`, and put the export's `src` on `PYTHONPATH`. This file therefore uses

@@ -1,4 +1,4 @@
-"""Links track membership changes. The rules themselves are tested in tests/core/test_peer_policy.py."""
+"""Links track membership changes. The rules themselves are tested in tests/core/paxos/test_peer_policy.py."""
 
 from types import SimpleNamespace
 from unittest.mock import Mock
