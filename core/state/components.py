@@ -10,8 +10,10 @@ from .containers.deadlines import Deadlines
 from .context import Context
 from .records import StateHeader
 from .tables.claims import Claims
+from .tables.marks.table import Marks
 from .tables.namespaces import Namespaces
 from .tables.pins import Pins
+from .tables.pools import Pools
 from .tables.registers import Registers
 from .tables.sessions import Sessions
 from .tables.tombstones import Tombstones
@@ -30,8 +32,9 @@ class Components:
         self.tombstones = tombstones = Tombstones(context)
         self.pins = pins = Pins(context)
         self.open_sessions = sessions = Sessions(context, deadlines)
-        self.claims = claims = Claims(context, deadlines, sessions, namespaces, tombstones, pins)
-        self.marks = claims.marks
+        self.pools = pools = Pools(context)
+        self.marks = marks = Marks(context, namespaces, pins)
+        self.claims = claims = Claims(context, deadlines, sessions, namespaces, tombstones, pins, pools, marks)
         self.waiters = waiters = Scheduler(context, claims, sessions, deadlines, tombstones)
         self.endings = Endings(context, claims, waiters, deadlines, sessions, namespaces, tombstones, pins)
         self.absences = Absences(context, claims, waiters, sessions)
@@ -55,7 +58,7 @@ class Components:
             "registers": self.registers.table,
             "namespaces": self.namespaces.table,
             "marks": self.marks,
-            "pools": self.claims.pools.table,
+            "pools": self.pools.table,
         }
 
     @property

@@ -59,6 +59,17 @@ def purity_problems(path: str, source: str) -> list[Problem]:
     return problems
 
 
+def change_tracking_problems(path: str, source: str) -> list[Problem]:
+    """Find the lines that add a record to the `changed` of another object."""
+    return [
+        Problem(path, node.lineno, "add a method to the table, which changes the record and marks it")
+        for node in ast.walk(ast.parse(source))
+        if isinstance(node, ast.Subscript)
+        and isinstance(node.ctx, ast.Store)
+        and re.fullmatch(r"(?!self\.changed$).*\.changed", ast.unparse(node.value))
+    ]
+
+
 def unfinished_problems(path: str, source: str) -> list[Problem]:
     matches = ((number, UNFINISHED.search(line)) for number, line in enumerate(source.splitlines(), start=1))
     return [Problem(path, number, f"{match[0]}: finish it, or write an issue") for number, match in matches if match]

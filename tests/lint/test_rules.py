@@ -8,7 +8,14 @@ from pathlib import Path
 import pytest
 
 from ..support.project import PACKAGES, ROOT, name_of, project_files, python_files
-from .rules import Problem, link_problems, purity_problems, sleep_problems, unfinished_problems
+from .rules import (
+    Problem,
+    change_tracking_problems,
+    link_problems,
+    purity_problems,
+    sleep_problems,
+    unfinished_problems,
+)
 from .set_order import find_set_fields, set_order_problems
 
 AIO, SYNC = ROOT / "client" / "aio", ROOT / "client" / "sync"
@@ -48,6 +55,10 @@ def test_the_blocking_and_the_asyncio_client_have_the_same_files() -> None:
     blocking, awaited = ({path.relative_to(api) for path in api.rglob("*.py")} for api in (SYNC, AIO))
     assert awaited - blocking == {Path("scope.py"), Path("loop.py")}, "a thread cannot be cancelled, and has no loop"
     assert blocking - awaited == {Path("wake_chain.py")}, "only threads compete for the GIL when they wake"
+
+
+def test_only_a_table_marks_its_records_as_changed() -> None:
+    enforce(change_tracking_problems, python_files("core"))
 
 
 def test_core_uses_no_clock_file_or_terminal() -> None:
@@ -242,3 +253,8 @@ def test_a_deep_test_runs_if_it_is_named() -> None:
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", name]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert name in result.stdout.splitlines(), result.stdout
+
+
+def test_marking_a_record_of_another_table_is_found() -> None:
+    source = "self.changed[1] = None\nself._claims.changed[1] = None\ndel table.changed[1]"
+    assert [problem.line for problem in change_tracking_problems("x.py", source)] == [2]

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from ...wire import causes, versions
-from ...wire.commands import FOREVER, KEEP, Amend, Claim, Renew, RenewMany, can_share_renewal
+from ...wire.commands import KEEP, Amend, Claim, Renew, RenewMany, can_share_renewal
 from ...wire.resources import ALL_FREE, OBSERVE, Mode, Resource, drop_covered
 from ...wire.results import (
     CANNOT_GROW,
@@ -20,13 +20,11 @@ from ...wire.results import (
     RenewedMany,
     Result,
 )
-from ..containers.deadlines import LEASE_ENDS, WAIT_ENDS, Deadlines
 from ..context import Context, failed
 from ..records import ClaimRecord
-from ..tables.claims import Claims, deny_for_mark, describe_takeover
+from ..tables.claims import Claims, deny_for_mark
 from ..tables.namespaces import Namespaces
 from ..tables.sessions import Session
-from ..tables.table import ChangeTracker
 from ..tables.tombstones import Tombstones
 from ..waiters.scheduler import Scheduler
 from .claim_checks import ClaimChecks
@@ -41,7 +39,6 @@ class ClaimCommands:
         checks: ClaimChecks,
         scheduler: Scheduler,
         endings: Endings,
-        deadlines: Deadlines,
         namespaces: Namespaces,
         tombstones: Tombstones,
     ) -> None:
@@ -51,7 +48,6 @@ class ClaimCommands:
         self._checks = checks
         self._scheduler = scheduler
         self._endings = endings
-        self._deadlines = deadlines
         self._namespaces = namespaces
         self._tombstones = tombstones
 
@@ -144,17 +140,13 @@ class ClaimCommands:
             return refusal
         if self._claims.sweeps and self._context.header.version >= versions.ABSENCES:
             self._endings.sweep_early(claim)  # or the sweep would call its holder unresponsive after this
-        self._confirm(claim)
+        self._claims.confirm(claim)
         ends_at_ms = self._context.clock_ms + (ttl_ms or claim.ttl_ms)
         if claim.hold_until_ms:
             ends_at_ms = min(ends_at_ms, claim.hold_until_ms)
         # Never shorten the lease: the holder may be relying on the deadline from an earlier response (P4).
         if ends_at_ms > claim.ends_at_ms:
-            # The existing heap entry is rescheduled when it fires. Only an overdue, pinned lease has no entry.
-            if claim.ends_at_ms <= self._context.clock_ms:
-                self._deadlines.add(ends_at_ms, LEASE_ENDS, claim.claim)
-            claim.ends_at_ms = ends_at_ms
-            self._claims.changed[claim.claim] = None
+            self._claims.extend(claim, ends_at_ms)
             self._context.emit_claim("renewed", claim, expires_at_ms=ends_at_ms)
             self._claims.notify_holder(claim, session)
         return Renewed(claim.ends_at_ms)
@@ -170,7 +162,7 @@ class ClaimCommands:
         ends_at_ms = clock_ms + ttl_ms
         in_session = operation.session if holder == (session.record.session, session.record.attach) else 0
         by_number, by_token = self._claims.by_number, self._claims.by_token
-        extended: list[int] = []
+        extended: dict[int, None] = {}  # a request may repeat a token
         skipped: list[int] = []
         for token in operation.tokens:
             claim = by_number.get(by_token.get(token, 0))
@@ -189,27 +181,18 @@ class ClaimCommands:
                 skipped.append(token)
                 continue
             if claim.unresponsive_since_ms:
-                self._confirm(claim)
+                self._claims.confirm(claim)
             if claim.ends_at_ms < ends_at_ms:  # never shorten a lease (P4)
-                claim.ends_at_ms = ends_at_ms
-                extended.append(claim.claim)
+                extended[claim.claim] = None
         if extended:
-            leases = self._claims.renewals.put(tuple(extended), ends_at_ms)
+            leases = self._claims.extend_together(tuple(extended), ends_at_ms)
             self._context.emit_renewals(len(extended), leases, in_session, ends_at_ms)
-            if isinstance(self._claims.changed, ChangeTracker):  # no row needs a save, but a snapshot needs deadlines
-                self._claims.changed.dirty |= dict.fromkeys(extended)
         return RenewedMany(ends_at_ms, tuple(skipped))
-
-    def _confirm(self, claim: ClaimRecord) -> None:
-        """Record that a grant has a live client. It is about to be promised its TTL, which outlives a session (P4)."""
-        if claim.unconfirmed or claim.unresponsive_since_ms:
-            claim.unconfirmed, claim.unresponsive_since_ms = False, 0
-            self._claims.changed[claim.claim] = None
 
     def confirm_all(self, session: Session) -> None:
         """Confirm the claims of a session that a new client has attached to, since it relies on their TTLs."""
         for number in session.claims:
-            self._confirm(self._claims.by_number[number])
+            self._claims.confirm(self._claims.by_number[number])
 
     def adopt(self, token: int, session: Session) -> Result:
         """Transfer a grant to this session and notify the session that previously held it."""
@@ -217,21 +200,11 @@ class ClaimCommands:
         if claim is None:
             return NotHeld()
         self._endings.sweep_early(claim)
-        adopter = session.record.session
-        self._confirm(claim)
-        if claim.session != adopter:
+        self._claims.confirm(claim)
+        if claim.session != session.record.session:
             if claim.session:
                 self._context.stats.losses[causes.TAKEN_OVER] += 1
-            self._claims.remove_from_session(claim, describe_takeover(claim, adopter))
-            claim.session, claim.last_session, claim.last_attach = adopter, 0, 0
-            self._claims.set_verifier(claim, 0)  # the death of its former holder no longer ends it (P4)
-            session.claims[claim.claim] = None
-            claim.chain = 0  # we do not know which task in the new session will use the lease
-            if not claim.ttl_ms:  # bind it to the new session, even if only a pin was keeping it alive
-                claim.detached, claim.ends_at_ms = False, claim.hold_until_ms
-                if claim.hold_until_ms > self._context.clock_ms:
-                    self._deadlines.add(claim.hold_until_ms, LEASE_ENDS, claim.claim)
-            self._claims.changed[claim.claim] = None
+            self._claims.transfer(claim, session)
             self._context.emit_claim("adopted", claim, expires_at_ms=self._claims.expires_at_ms(claim))
         return self._scheduler.status(claim)
 
@@ -246,20 +219,12 @@ class ClaimCommands:
         resources = self._shrink_resources(claim, operation)
         if isinstance(resources, Failed):
             return resources
-        old_resources, held = claim.resources, claim.token > 0
-        for old, new in zip(old_resources, resources, strict=True):
-            if old != new:
-                self._claims.queues[claim.namespace].shrink(claim.claim, old, new, held=held)
-        claim.resources = resources
+        old_resources = claim.resources
+        self._claims.shrink(claim, resources)
         if operation.replace_data:
-            self._context.size.remove(claim)
-            claim.data = operation.data
-            self._context.size.add(claim)
-        if not held and operation.wait_ms not in (KEEP, 0):
-            claim.ends_at_ms = 0 if operation.wait_ms == FOREVER else self._context.clock_ms + operation.wait_ms
-            if claim.ends_at_ms:
-                self._deadlines.add(claim.ends_at_ms, WAIT_ENDS, claim.claim)
-        self._claims.changed[claim.claim] = None
+            self._claims.set_data(claim, operation.data)
+        if not claim.token and operation.wait_ms not in (KEEP, 0):
+            self._claims.set_timeout(claim, operation.wait_ms)
         self._context.emit_claim(
             "amended", self._claims.pools.abridge(claim), expires_at_ms=self._claims.expires_at_ms(claim)
         )

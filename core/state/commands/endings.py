@@ -170,19 +170,7 @@ class Endings:
             self.end(claim, "cancelled")
         elif self._claims.outlives_session(claim, cause):
             context.budget -= 1
-            self._claims.remove_from_session(claim, None)
-            if not claim.ttl_ms:  # mark it overdue, since only the pin is keeping it alive now
-                claim.ends_at_ms = min(claim.ends_at_ms or context.clock_ms, context.clock_ms)
-            if context.header.version >= versions.HOLDER_IDENTITY:
-                claim.last_session, claim.last_attach = claim.session, self._sessions[claim.session].record.attach
-            if context.header.version >= versions.ABSENCES and (claim.orphaned or not claim.detached):
-                record = self._sessions[claim.session].record
-                claim.orphaned = True
-                claim.unresponsive_since_ms = record.unresponsive_since_ms or self._sessions.last_heard_ms(record)
-            if cause == causes.SESSION_EXPIRED and not claim.detached:
-                self._claims.set_verifier(claim, self._sessions[claim.session].record.verifier)
-            claim.detached, claim.session, claim.unconfirmed = True, 0, False
-            self._claims.changed[claim.claim] = None
+            self._claims.detach(claim, cause)
         elif cause == causes.SESSION_ENDED:  # by an operator, so the client may still be running
             self.end(claim, "broken", cause, notify=True)
         else:

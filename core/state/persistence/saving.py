@@ -16,8 +16,7 @@ def count_changes(state: Components) -> int:
 def take_changes(state: Components, count: int) -> dict[str, list[int]]:
     """Mark up to `count` changed records as clean, and return their numbers by table."""
     changes = {}
-    state.claims.changed.update(state.claims.renewals.orphans)
-    state.claims.renewals.orphans.clear()
+    state.claims.collect_orphans()
     for name, table in state.saved_tables.items():
         changes[name] = numbers = list(islice(table.changed, count))
         count -= len(numbers)

@@ -12,8 +12,8 @@ from typing import Literal
 
 from ... import limits
 from ...permissions import may_hold
-from ...wire import causes
-from ...wire.commands import Amend, HolderOperation
+from ...wire import causes, versions
+from ...wire.commands import FOREVER, Amend, HolderOperation
 from ...wire.resources import Resource
 from ...wire.results import HELD, ClaimPhase, ClaimStatus, Denied, NotHeld
 from ..containers.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, WAIT_ENDS, Deadlines
@@ -26,8 +26,9 @@ from .pins import Pins
 from .pools import Pools
 from .queues import Queues
 from .renewals import Renewals
-from .sessions import Sessions, adjust_count
+from .sessions import Session, Sessions, adjust_count
 from .sweeps import Sweeps
+from .table import ChangeTracker
 from .tombstones import Tombstones, describe_tombstone, is_listed
 from .verifier_index import VerifierIndex
 
@@ -35,7 +36,10 @@ Ending = Literal["released", "cancelled", "timed_out", "expired", "broken"]
 
 
 class Claims:
-    """All waiting and granted claims, numbered in arrival order. A claim's `chain` is the ID of its client task."""
+    """All waiting and granted claims, numbered in arrival order. A claim's `chain` is the ID of its client task.
+
+    Once a claim has been added, only this class changes its record, so that every change is saved.
+    """
 
     def __init__(
         self,
@@ -45,6 +49,8 @@ class Claims:
         namespaces: Namespaces,
         tombstones: Tombstones,
         pins: Pins,
+        pools: Pools,
+        marks: Marks,
     ) -> None:
         self.changed: dict[int, None] = {}
         self.by_number: dict[int, ClaimRecord] = {}
@@ -56,9 +62,9 @@ class Claims:
         self.count_by_owner: Counter[str] = Counter()
         self.queues: dict[str, Queues] = {}
         self.passed_over = sessions.passed_over
-        self.pools = Pools(context)
-        self.sweeps = Sweeps(self.pools.names_of)
-        self.marks = Marks(context, namespaces, pins)
+        self.pools = pools
+        self.sweeps = Sweeps(pools.names_of)
+        self.marks = marks
         self.numbers: list[int] = []  # sorted, for pagination; may include ended claims
         self.tokens: dict[int, int] = {}  # by claim number, for grants and blocking tombstones
         self._context = context
@@ -71,12 +77,13 @@ class Claims:
     def __len__(self) -> int:
         return len(self.by_number)
 
-    # --- updates -----------------------------------------------------------------------------------------------------
+    # --- adding and removing -----------------------------------------------------------------------------------------
 
     def add(self, claim: ClaimRecord) -> None:
         """Add a claim's record. The caller must then grant or queue it."""
         number = claim.claim
         self.by_number[number] = claim
+        self.changed[number] = None
         self._context.size.add(claim)
         self.numbers.append(number)
         self._namespaces.adjust_claim_count(claim.namespace, 1)
@@ -103,7 +110,7 @@ class Claims:
         status = ClaimStatus(number, ClaimPhase.GONE, claim.token, 0, 0, reason=reason, cause=cause) if notify else None
         if status is not None and cause == causes.MARKED:
             status = replace(status, permits=self.marks.describe_permits(number))
-        self.remove_from_session(claim, status)
+        self._remove_from_session(claim, status)
         del self.by_number[number]
         if claim.verifier:
             self.by_verifier.remove(claim.verifier, claim.owner, number)
@@ -120,13 +127,7 @@ class Claims:
             del self.by_token[claim.token]
             context.stats.holds_ms.observe(context.header.clock_ms - claim.since_ms)
 
-    def set_verifier(self, lease: ClaimRecord, verifier: int) -> None:
-        self.by_verifier.remove(lease.verifier, lease.owner, lease.claim)
-        lease.verifier = verifier
-        self.by_verifier.add(verifier, lease.owner, lease.claim)
-        self.changed[lease.claim] = None
-
-    def remove_from_session(self, claim: ClaimRecord, notification: ClaimStatus | None) -> None:
+    def _remove_from_session(self, claim: ClaimRecord, notification: ClaimStatus | None) -> None:
         session = self._sessions.get(claim.session)
         if session is not None:
             del session.claims[claim.claim]
@@ -155,6 +156,126 @@ class Claims:
             queues.hold(tombstone.claim, tombstone.resources, waited=False)
         else:
             queues.close(tombstone.claim)
+
+    # --- changing a record -------------------------------------------------------------------------------------------
+
+    def record_grant(self, claim: ClaimRecord, token: int, *, waited: bool) -> None:
+        """Turn a claim into a holder of its names, and start its TTL."""
+        context, number = self._context, claim.claim
+        clock_ms = context.header.clock_ms
+        self.queues[claim.namespace].hold(number, claim.resources, waited=waited and not claim.picked)
+        claim.token = token
+        context.stats.waits_ms.observe(clock_ms - claim.since_ms)
+        if waited:
+            context.intervals.add(claim, "granted")
+        claim.since_ms = clock_ms
+        ends_at_ms = clock_ms + claim.ttl_ms if claim.ttl_ms else 0  # time spent waiting does not use up the TTL (P4)
+        if claim.max_hold_ms:
+            claim.hold_until_ms = clock_ms + claim.max_hold_ms
+            ends_at_ms = min(ends_at_ms or claim.hold_until_ms, claim.hold_until_ms)
+        claim.ends_at_ms = ends_at_ms
+        self.by_token[token] = number
+        self.tokens[number] = token
+        if ends_at_ms:
+            self._deadlines.add(ends_at_ms, LEASE_ENDS, number)
+        self.changed[number] = None
+
+    def extend(self, grant: ClaimRecord, ends_at_ms: int) -> None:
+        """Give a grant a later deadline."""
+        # The existing heap entry is rescheduled when it fires. Only an overdue, pinned lease has no entry.
+        if grant.ends_at_ms <= self._context.clock_ms:
+            self._deadlines.add(ends_at_ms, LEASE_ENDS, grant.claim)
+        grant.ends_at_ms = ends_at_ms
+        self.changed[grant.claim] = None
+
+    def extend_together(self, numbers: tuple[int, ...], ends_at_ms: int) -> bytes:
+        """Give grants that are not overdue a later deadline, in one saved row. Return them encoded for their events."""
+        by_number = self.by_number
+        for number in numbers:
+            by_number[number].ends_at_ms = ends_at_ms
+        if isinstance(self.changed, ChangeTracker):  # their own rows need no save, but a snapshot needs the deadlines
+            self.changed.dirty |= dict.fromkeys(numbers)
+        return self.renewals.put(numbers, ends_at_ms)
+
+    def collect_orphans(self) -> None:
+        """Mark as changed the grants whose deadline is no longer saved in a shared row."""
+        self.changed.update(self.renewals.orphans)
+        self.renewals.orphans.clear()
+
+    def confirm(self, claim: ClaimRecord) -> None:
+        """Record that a grant has a live client. It is about to be promised its TTL, which outlives a session (P4)."""
+        if claim.unconfirmed or claim.unresponsive_since_ms:
+            claim.unconfirmed, claim.unresponsive_since_ms = False, 0
+            self.changed[claim.claim] = None
+
+    def transfer(self, grant: ClaimRecord, session: Session) -> None:
+        """Move a grant to another session, and notify the session that held it."""
+        adopter = session.record.session
+        self._remove_from_session(grant, describe_takeover(grant, adopter))
+        grant.session, grant.last_session, grant.last_attach = adopter, 0, 0
+        self.set_verifier(grant, 0)  # the death of its former holder no longer ends it (P4)
+        session.claims[grant.claim] = None
+        grant.chain = 0  # we do not know which task in the new session will use the lease
+        if not grant.ttl_ms:  # bind it to the new session, even if only a pin was keeping it alive
+            grant.detached, grant.ends_at_ms = False, grant.hold_until_ms
+            if grant.hold_until_ms > self._context.clock_ms:
+                self._deadlines.add(grant.hold_until_ms, LEASE_ENDS, grant.claim)
+        self.changed[grant.claim] = None
+
+    def detach(self, grant: ClaimRecord, cause: str) -> None:
+        """Let a grant outlive its session, which is ending for this `cause`."""
+        context, session = self._context, self._sessions[grant.session].record
+        self._remove_from_session(grant, None)
+        if not grant.ttl_ms:  # mark it overdue, since only the pin is keeping it alive now
+            grant.ends_at_ms = min(grant.ends_at_ms or context.clock_ms, context.clock_ms)
+        if context.header.version >= versions.HOLDER_IDENTITY:
+            grant.last_session, grant.last_attach = grant.session, session.attach
+        if context.header.version >= versions.ABSENCES and (grant.orphaned or not grant.detached):
+            grant.orphaned = True
+            grant.unresponsive_since_ms = session.unresponsive_since_ms or self._sessions.last_heard_ms(session)
+        if cause == causes.SESSION_EXPIRED and not grant.detached:
+            self.set_verifier(grant, session.verifier)
+        grant.detached, grant.session, grant.unconfirmed = True, 0, False
+        self.changed[grant.claim] = None
+
+    def set_verifier(self, lease: ClaimRecord, verifier: int) -> None:
+        self.by_verifier.remove(lease.verifier, lease.owner, lease.claim)
+        lease.verifier = verifier
+        self.by_verifier.add(verifier, lease.owner, lease.claim)
+        self.changed[lease.claim] = None
+
+    def shrink(self, claim: ClaimRecord, resources: tuple[Resource, ...]) -> None:
+        """Give a claim the same names with fewer units or weaker modes. It keeps its place in their queues."""
+        for old, new in zip(claim.resources, resources, strict=True):
+            if old != new:
+                self.queues[claim.namespace].shrink(claim.claim, old, new, held=claim.token > 0)
+        claim.resources = resources
+        self.changed[claim.claim] = None
+
+    def set_data(self, claim: ClaimRecord, data: bytes) -> None:
+        self._context.size.remove(claim)
+        claim.data = data
+        self._context.size.add(claim)
+        self.changed[claim.claim] = None
+
+    def set_timeout(self, waiter: ClaimRecord, wait_ms: int) -> None:
+        """Let a waiter wait this long from now."""
+        waiter.ends_at_ms = 0 if wait_ms == FOREVER else self._context.clock_ms + wait_ms
+        if waiter.ends_at_ms:
+            self._deadlines.add(waiter.ends_at_ms, WAIT_ENDS, waiter.claim)
+        self.changed[waiter.claim] = None
+
+    def set_picked(self, waiter: ClaimRecord, names: tuple[Resource, ...]) -> None:
+        """Replace a waiter's pool with the names that were chosen for it."""
+        self._context.size.remove(waiter)
+        waiter.resources, waiter.pool, waiter.picked = names, 0, True
+        self._context.size.add(waiter)
+        self.changed[waiter.claim] = None
+
+    def set_permit_queues(self, waiter: ClaimRecord, queues: int, *, hopeless: bool) -> None:
+        """Record where a waiter for permits has its place. It must be out of the rate limits' queues meanwhile."""
+        waiter.queues, waiter.hopeless = queues, hopeless
+        self.changed[waiter.claim] = None
 
     # --- claims that are about to end --------------------------------------------------------------------------------
 

@@ -36,7 +36,7 @@ class PermitWaiters(Waiters):
 
     def join(self, claim: ClaimRecord, *, is_new: bool) -> None:
         if is_new and claim.windows_ms:
-            claim.queues = self._choose_queues(claim)
+            self._claims.set_permit_queues(claim, self._choose_queues(claim), hopeless=False)
         self._sessions.add_waiter(claim)
         self._marks.enqueue(claim)
         if is_new:
@@ -206,10 +206,9 @@ class PermitWaiters(Waiters):
 
     def _requeue(self, claim: ClaimRecord, queues: int, *, hopeless: bool) -> None:
         self._marks.dequeue(claim)
-        claim.queues, claim.hopeless = queues, hopeless
+        self._claims.set_permit_queues(claim, queues, hopeless=hopeless)
         self._marks.enqueue(claim)
         self._passed_over.on_rejoined([claim.claim])
-        self._claims.changed[claim.claim] = None
 
     def _revive_all_v10(self, namespace: str, path: tuple[str, ...]) -> list[Resource]:
         """Review all of a limit's hopeless waiters. Return the other limits whose queues they have rejoined."""

@@ -35,9 +35,7 @@ class PoolWaiters(LockWaiters):
     def serve(self, claim: ClaimRecord) -> None:
         picked = self._pick_for(claim)
         self.leave(claim)
-        self._context.size.remove(claim)
-        claim.resources, claim.pool, claim.picked = picked, 0, True
-        self._context.size.add(claim)
+        self._claims.set_picked(claim, picked)
         self._grant(claim)
 
     def list_names(self, claim: ClaimRecord) -> tuple[Resource, ...]:

@@ -33,7 +33,7 @@ class Scheduler:
     ) -> None:
         self.postponed = Postponed(context, claims)
         self.observers = Observers(context, claims, sessions, self.postponed)
-        self.granter = Granter(context, claims, deadlines, tombstones, self.observers)
+        self.granter = Granter(context, claims, tombstones, self.observers)
         self.locks = LockWaiters(context, claims, sessions, self.postponed, self.granter)
         self.pools = PoolWaiters(context, claims, sessions, self.postponed, self.granter)
         self.permits = PermitWaiters(context, claims, sessions, self.postponed, tombstones)
@@ -68,7 +68,6 @@ class Scheduler:
     def add(self, claim: ClaimRecord, *, is_new: bool) -> None:
         """Add a waiter that has just arrived, or is being loaded."""
         self._claims.add(claim)
-        self._claims.changed[claim.claim] = None
         self.kind_of(claim).join(claim, is_new=is_new)
         if claim.ends_at_ms:
             self._deadlines.add(claim.ends_at_ms, WAIT_ENDS, claim.claim)

@@ -194,6 +194,18 @@ def bulk_renewal_ignores_a_takeover(
     return renew(self, operation, session, may_hold)
 
 
+@patches(Claims, "extend")
+def renewal_not_saved(extend: Around, self: Claims, grant: Any, ends_at_ms: int) -> None:
+    extend(self, grant, ends_at_ms)
+    del self.changed[grant.claim]
+
+
+@patches(Claims, "detach")
+def detachment_not_saved(detach: Around, self: Claims, grant: Any, cause: str) -> None:
+    detach(self, grant, cause)
+    del self.changed[grant.claim]
+
+
 def assert_caught(bug: Callable[[], AbstractContextManager[Any]]) -> None:
     """Run histories until one exposes the bug; fail if none does."""
     for seeds in (range(10), range(10, 250)):

@@ -46,6 +46,7 @@ from ...support.leases import check_consistent
 from ...support.model.mark_rules import RULES, check_restore
 from ...support.model.mark_steps import Moment, apply_in_steps
 from ...support.model.permit_rules import PERMIT_RULES
+from ...support.saves import SavedRows
 from .first_release import check_first_release_fields
 from .snapshots import to_bytes
 from .timelines import EPOCH_MS
@@ -110,6 +111,7 @@ class CheckedNode:
         self._commands: dict[int, Command] = {}  # chosen, by tag
         self._requests: set[tuple[int, int]] = set()  # sessions and numbers
         self._follower = StateMachine()
+        self._saved = SavedRows(self._follower)
         self._boot(self._tables.load())
 
     @property
@@ -146,7 +148,10 @@ class CheckedNode:
         slot = self.state.applied_upto + 1
         self._log[slot] = entry
         self._to_learner(Chosen(Vote(slot, self.term, encode(entry))))
+        if self._saved.state is not self._follower:
+            self._saved = SavedRows(self._follower)
         self._follower_events += self._apply_on_follower(slot, entry)
+        self._saved.save_and_check()
         assert self._follower.header == self.state.header, "a follower agrees with the leader (P1)"
         self._to_learner(Tick(self.now_ms))
         if self._snapshot_job is not None:

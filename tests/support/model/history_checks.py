@@ -43,6 +43,7 @@ from lessor.core.wire.traits import INSPECTIONS
 
 from ..backlogs import has_backlog
 from ..leases import check_consistent, check_nothing_overdue
+from ..saves import SavedRows
 from .lease_model import failed
 from .lease_model_full import LeaseModel, decode_command
 from .lease_model_marks import MarksModel
@@ -63,9 +64,11 @@ def run_with_model(
 ) -> None:
     """Run a history, and raise AssertionError (or the state machine's own error) at the first difference."""
     state, model, checker = cls(), MarksModel(), GuaranteeChecker()
+    saved = SavedRows(state)
     for slot, entry in enumerate(entries, start=1):
         if slot % 7 == 0:
             state = cls.restore(state.snapshot())
+            saved = SavedRows(state)
         outcome = state.apply(slot, entry)
         plain = strip_messages(outcome)
         predicted = model.apply(entry, plain)
@@ -79,6 +82,7 @@ def run_with_model(
         assert (state.clock_ms, state.revision) == (model.clock_ms, model.revision)
         checker.check(entry, outcome, state.clock_ms)
         check_nothing_overdue(state)
+        saved.save_and_check()
         if counts is not None:
             count_coverage(entry, outcome, counts)
     check_matches_model(state, model)
