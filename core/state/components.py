@@ -1,13 +1,27 @@
-"""The parts of the replicated state, and how they are connected. Each part uses only those created before it."""
+"""The parts of the replicated state, and how they are connected.
+
+Every part is built here, and uses only those built before it. A part builds nothing but its own indexes and helpers.
+"""
 
 from typing import Any
 
 from .commands.access import AccessControl
 from .commands.backlog import Backlog
+from .commands.claim_checks import ClaimChecks
+from .commands.claims import ClaimCommands
+from .commands.deaths import Deaths
 from .commands.endings import Endings
+from .commands.mark_results import MarkResults
+from .commands.marks import MarkCommands
+from .commands.pools import PoolClaims
 from .commands.semaphores import Semaphores
+from .commands.space import SpaceChecker
+from .commands.transactions import Transactions
 from .containers.deadlines import Deadlines
 from .context import Context
+from .history.events import History
+from .queries.evaluation import Queries
+from .queries.redaction import Redactor
 from .records import StateHeader
 from .tables.claims import Claims
 from .tables.marks.table import Marks
@@ -18,6 +32,7 @@ from .tables.registers import Registers
 from .tables.sessions import Sessions
 from .tables.tombstones import Tombstones
 from .waiters.absences import Absences
+from .waiters.elapsed_marks import ElapsedMarks
 from .waiters.scheduler import Scheduler
 
 
@@ -28,6 +43,10 @@ class Components:
         self.header = header
         self.context = context = Context(header)
         self.deadlines = deadlines = Deadlines()
+        self.history = History()
+        self.intervals = context.intervals
+
+        # tables
         self.namespaces = namespaces = Namespaces(context)
         self.tombstones = tombstones = Tombstones(context)
         self.pins = pins = Pins(context)
@@ -35,13 +54,44 @@ class Components:
         self.pools = pools = Pools(context)
         self.marks = marks = Marks(context, namespaces, pins)
         self.claims = claims = Claims(context, deadlines, sessions, namespaces, tombstones, pins, pools, marks)
+        self.registers = registers = Registers(context, claims)
+
+        # waiters
         self.waiters = waiters = Scheduler(context, claims, sessions, deadlines, tombstones)
-        self.endings = Endings(context, claims, waiters, deadlines, sessions, namespaces, tombstones, pins)
         self.absences = Absences(context, claims, waiters, sessions)
-        self.backlog = Backlog(context, claims, waiters, self.endings, sessions, namespaces)
-        self.semaphores = Semaphores(context, claims, waiters, namespaces, self.backlog)
-        self.registers = Registers(context, claims)
-        self.access = AccessControl(context, self.registers, claims, sessions, self.backlog)
+        self._elapsed_marks = ElapsedMarks(context, marks, waiters)
+        sessions.on_return = self.absences.on_return  # the only connection to a later part
+
+        # commands
+        self.endings = endings = Endings(context, claims, waiters, deadlines, sessions, namespaces, tombstones, pins)
+        self.backlog = backlog = Backlog(context, claims, waiters, endings, sessions, namespaces)
+        self.semaphores = semaphores = Semaphores(context, claims, waiters, namespaces, backlog)
+        self.access = access = AccessControl(context, registers, claims, sessions, backlog)
+        self._space = SpaceChecker(context, claims, waiters.permits, pins, registers, semaphores, access, tombstones)
+        checks = ClaimChecks(context, claims, namespaces, tombstones)
+        self._claim_commands = ClaimCommands(context, claims, checks, waiters, endings, namespaces, tombstones)
+        self._mark_commands = MarkCommands(
+            context, claims, checks, self._claim_commands, waiters, namespaces, tombstones
+        )
+        self._pool_claims = PoolClaims(context, claims, checks, self._claim_commands, waiters, namespaces)
+        self._results = MarkResults(context, marks, tombstones, self._elapsed_marks)
+        self._transactions = Transactions(claims, checks, pins, registers, semaphores)
+        self._deaths = Deaths(context, claims, sessions, pins, endings, backlog)
+
+        # queries
+        self._redactor = Redactor(claims, tombstones)
+        self.queries = Queries(
+            context,
+            self.history,
+            sessions,
+            claims,
+            waiters.permits,
+            tombstones,
+            pins,
+            semaphores,
+            registers,
+            namespaces,
+        )
 
     @property
     def tables(self) -> dict[str, Any]:

@@ -22,9 +22,9 @@ def load_records(state: Components, rows: Sequence[list[Any]]) -> Steps[None]:
     sessions, claims, tombstones, semaphores, pins, registers, namespaces, marks, pools = checked
     yield from in_batches(marks, state.marks.insert)
     for record in pools:
-        state.claims.pools.table.put(key_of(record), record)
+        state.pools.table.put(key_of(record), record)
         yield len(record.resources)
-    yield from check_conflicts(header, claims, tombstones, semaphores, state.marks, state.claims.pools)
+    yield from check_conflicts(header, claims, tombstones, semaphores, state.marks, state.pools)
     for record in namespaces:
         state.namespaces.table.put(record.name, record)
     for record in sessions:
@@ -70,5 +70,5 @@ def _restore_claims(state: Components, claims: list[Any], tombstones: list[Any])
     for claim in claims:
         if not claim.token:
             state.waiters.add(claim, is_new=False)
-            yield len(state.claims.pools.names_of(claim))
+            yield len(state.pools.names_of(claim))
     state.claims.finish_restore()

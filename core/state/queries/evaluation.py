@@ -86,6 +86,7 @@ class Queries:
     def __init__(
         self,
         context: Context,
+        history: History,
         sessions: Sessions,
         claims: Claims,
         permits: PermitWaiters,
@@ -95,7 +96,7 @@ class Queries:
         registers: Registers,
         namespaces: Namespaces,
     ) -> None:
-        self.history = History()
+        self._history = history
         self._context = context
         self._sessions = sessions
         self._claims = claims
@@ -168,9 +169,9 @@ class Queries:
                 return self._read_registers(query)
             case ReadEvents():
                 page = PageBuilder(query, can_see, self._meter, self._context.header)
-                yield from self.history.read_archive(page)
+                yield from self._history.read_archive(page)
                 in_batch = sum(map(count_events, self._context.outcome.emitted))
-                return self.history.page(page, self._context.header.revision, in_batch)
+                return self._history.page(page, self._context.header.revision, in_batch)
             case Search("namespaces"):
                 return self._search(query, *(yield from self._scan_namespaces(query.cursor)))
             case Search():
