@@ -58,7 +58,7 @@ The supporting modules
 ----------------------
 
 - `resources.py`, `durations.py` and `normalization.py` convert the user's arguments.
-- `caller_warnings.py` attributes a warning to the user's line.
+- `warnings.py` attributes a warning to the user's line.
 - `errors.py`, `states.py`, `views.py`, `overview.py` and `ticket.py` define what the user gets back. Pickles name a
   class by its module, so moving one breaks task queues whose workers run different releases.
 - `operations.py`, `access.py` and `holders.py` have the requests for stored objects, access rules and Juju's leases.

@@ -4,11 +4,11 @@ from ..core import limits
 from ..core.errors import BadRequest
 from ..core.value import frozen
 from ..core.wire.access import ALL_NAMESPACES, UNCHANGED, Allow, Grant, KeyInfo, KeyPage, ListKeys, Quota, Revoke, Right
-from .caller_warnings import warn_caller
 from .errors import expect
 from .normalization import normalize
 from .operations import PreparedRequest, Steps, parse_changed
 from .resources import Name, to_path
+from .warnings import warn_caller
 
 
 @frozen

@@ -10,7 +10,7 @@ from django.apps import apps
 from django.conf import settings
 from django.db import connections, router
 
-from ...client.caller_warnings import warn_caller
+from ...client.warnings import warn_caller
 from .internals import in_transaction
 
 _WRITE: Final = re.compile(

@@ -13,8 +13,8 @@ from contextlib import AsyncContextDecorator, ContextDecorator
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from ...core.text import format_name
-from ..caller_warnings import warn_caller
 from ..errors import BadRequest
+from ..warnings import warn_caller
 
 if TYPE_CHECKING:
     from .name_function import NameFunction

@@ -6,7 +6,7 @@ from typing import Final
 
 from ...core.text import format_name
 from ...core.wire.traits import NEEDS_VERSION_10
-from ..caller_warnings import warn_caller
+from ..warnings import warn_caller
 from .connection import BaseConnection
 from .refusals import Limit
 

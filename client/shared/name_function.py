@@ -7,8 +7,8 @@ from inspect import BoundArguments, Parameter, Signature
 from types import MethodType
 from typing import Any, Final, Generic, TypeVar
 
-from ..caller_warnings import warn_caller
 from ..errors import BadRequest
+from ..warnings import warn_caller
 from .forwarding import Forwarding, get_forwarding
 
 N = TypeVar("N")

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from ...core.errors import BadRequest
 from ...core.wire.commands import Claim
-from ..caller_warnings import warn_caller
+from ..warnings import warn_caller
 from .acquire_options import AcquireOptions
 from .functions import ensure_finished
 

@@ -15,7 +15,6 @@ from ...core.wire import versions
 from ...core.wire.commands import FOREVER, ReadResult
 from ...core.wire.results import Result, StoredResult
 from ...core.wire.validation import check_flag
-from ..caller_warnings import warn_caller
 from ..clock import now_ms
 from ..durations import Duration, mark_to_milliseconds
 from ..errors import BadRequest, FingerprintDiffers
@@ -30,6 +29,7 @@ from ..shared.once import OnceOptions, TransactionWatch, ensure_done, log
 from ..shared.origins import get_origin
 from ..shared.recipes import SKIPPED, Skipped
 from ..shared.stored_results import decode_result, encode_result, fetch_result, find_other_origin
+from ..warnings import warn_caller
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
 from .lock import Lock
