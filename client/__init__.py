@@ -58,7 +58,8 @@ The supporting modules
 ----------------------
 
 - `resources.py`, `durations.py` and `normalization.py` convert the user's arguments.
-- `warnings.py` attributes a warning to the user's line.
+- `warnings.py` decides whether a warning has been given before, and attributes a warning to the user's line.
+  The warnings about paths that exclude their parents or children are in `shared/nesting_warnings.py`.
 - `errors.py`, `states.py`, `views.py`, `overview.py` and `ticket.py` define what the user gets back. Pickles name a
   class by its module, so moving one breaks task queues whose workers run different releases.
 - `operations.py`, `access.py` and `holders.py` have the requests for stored objects, access rules and Juju's leases.

@@ -9,6 +9,7 @@ from django.db import connections
 
 from ...client.shared import holds
 from ...client.shared.lease import BaseLease
+from ...client.warnings import is_first_warning
 from ...core.text import format_name
 from ...core.wire.resources import WRITE
 from .internals import list_atomic_blocks, list_missing_features
@@ -31,8 +32,10 @@ def _on_grant(lease: BaseLease) -> Callable[[], None] | None:
 
 def _warn_if_open(path: tuple[str, ...], blocks: list[tuple[Any, Any]]) -> None:
     aliases = [connection.alias for connection, block in blocks if block in connection.atomic_blocks]
-    if aliases and holds.on_grant is not None:
-        holds.on_grant = None
+    if not aliases:
+        return
+    holds.on_grant = None  # later locks need not pay for the check
+    if is_first_warning("plain_lock_in_atomic"):
         log.warning(
             "the lock %s was released inside an atomic block on the database %r (is ATOMIC_REQUESTS set?), so the next "
             "holder can read rows from before the commit; if the lock protects rows, use "

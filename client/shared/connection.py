@@ -71,7 +71,8 @@ class BaseConnection:
     def __init__(self, *, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
         self._protocol = make_protocol()
         self.request_timeout_ms = request_timeout_ms
-        self.recent_windows: dict[tuple[str, ...], int] | None = {}  # see `limit_warnings.warn_if_name_is_shared`
+        self.recent_windows: dict[tuple[str, ...], int] = {}  # see `limit_warnings.warn_if_name_is_shared`
+        self.warning_subject = object()  # identifies this client to `is_first_warning` without keeping it alive
         self._refusals: Refusals | None = None
         self._lookups_ms: deque[int] = deque(maxlen=LOOKUPS_MAX)
         self._make_protocol = make_protocol

@@ -1,12 +1,11 @@
 """Warns about rate limits that are enforced, but may not do what the program expects."""
 
-import functools
 import logging
 from typing import Final
 
 from ...core.text import format_name
 from ...core.wire.traits import NEEDS_VERSION_10
-from ..warnings import warn_caller
+from ..warnings import is_first_warning, warn_caller
 from .connection import BaseConnection
 from .refusals import Limit
 
@@ -16,9 +15,10 @@ RECENT_WINDOWS_MAX: Final = 1024
 """How many names' `per` a client remembers. A request checks its limits in quick succession, so few are enough."""
 
 
-@functools.cache  # not once for each client, because `async_to_sync` creates one for every call
 def warn_about_old_nodes(endpoints: str) -> None:
     """Report old nodes before a block runs. Raising would break the blocks that never use their `Permit`."""
+    if not is_first_warning("old_nodes", endpoints):  # not for each client: `async_to_sync` creates one for every call
+        return
     log.warning(
         "rate limits are enforced on %s, but Permit.adjust, remaining and reset_after raise ClusterTooOld: %s",
         endpoints,
@@ -29,12 +29,11 @@ def warn_about_old_nodes(endpoints: str) -> None:
 def warn_if_name_is_shared(connection: BaseConnection, limit: Limit) -> None:
     """Report two limits on one name. The service cannot, since they look like a deploy that changes the limit."""
     windows, (namespace, path, _, per_ms) = connection.recent_windows, limit
-    if windows is None:
-        return
     if len(windows) >= RECENT_WINDOWS_MAX:
         windows.clear()
-    if (other_ms := windows.setdefault((namespace, *path), per_ms)) != per_ms:
-        connection.recent_windows = None  # warn only once, because there may be a name for every user
+    other_ms = windows.setdefault((namespace, *path), per_ms)
+    # Warn once for each client rather than each name, because there may be a name for every user.
+    if other_ms != per_ms and is_first_warning("shared_limit_name", connection.warning_subject):
         per = f"{per_ms / 1000:.12g}s"
         warn_caller(
             f"{format_name(path)} has a limit per {other_ms / 1000:.12g}s and one per {per}, which use up each other's "

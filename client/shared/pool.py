@@ -19,7 +19,7 @@ from ..resources import Name, to_list, to_path
 from ..sansio.causes import NESTING_RULE
 from ..sansio.pool_requests import draw_stride
 from ..sansio.watch import WatchEvent
-from .progress_log import warn_about_nesting
+from .nesting_warnings import warn_about_nesting
 
 Path = tuple[str, ...]
 

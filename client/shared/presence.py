@@ -16,13 +16,12 @@ from ..sansio.cluster import History
 from ..sansio.deaths import DeathReporter
 from ..sansio.protocol import Protocol
 from ..sansio.session import Session
+from ..warnings import is_first_warning
 from .death_scanner import DeathScanner
 
 log = logging.getLogger(__name__)
 
 register_fork_hook(close_inherited_files)
-
-_warned: set[tuple[Path, str]] = set()
 
 
 class Presence(ABC):
@@ -133,8 +132,7 @@ class SharedPresence(Presence):
         self._reporter.start(scanner.secret if self._file else None, dead, on_done=scanner.on_reported)
 
     def _warn(self, problem: str) -> None:
-        if (self._directory, problem) not in _warned:  # a process may create a client for every request
-            _warned.add((self._directory, problem))
+        if is_first_warning("session_dir", str(self._directory), problem):  # there may be a client for every request
             text = "cannot use the session directory %s (%s), so if this process dies, its locks last until they expire"
             log_from_engine(log, logging.WARNING, text, self._directory, problem)
 

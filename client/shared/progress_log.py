@@ -3,12 +3,9 @@
 import logging
 from typing import Final
 
-from ...core.text import format_name
 from ...core.wire.commands import BindSession, Ping, Renew, RenewMany, ReportDeaths, Withdraw
-from ...core.wire.resources import COUNT, Resource, drop_covered, find_relative
 from ..runtime.engine_log import log_from_engine
 from ..sansio.calls import Call
-from ..sansio.causes import NESTING_RULE
 from ..sansio.protocol import Protocol
 
 FIRST_WARNING_MS: Final = 1_000
@@ -19,11 +16,6 @@ BACKOFF_FACTOR: Final = 5
 
 INTERVAL_MS_MAX: Final = 300_000
 """The maximum interval between two warnings."""
-
-NESTING_WARNINGS_MAX = 10
-"""How many warnings of each kind a process logs about paths that exclude their parents or children."""
-
-_nesting_warnings: dict[str, dict[tuple[str, ...], object]] = {}
 
 log = logging.getLogger(__name__)
 
@@ -69,26 +61,6 @@ def log_blocker(name: str, cause: str, is_block: bool) -> None:  # noqa: FBT001
     """Log why a claim is queued. Waiting for a holder is a lock's purpose, so only a block deserves a warning."""
     if log.isEnabledFor(level := logging.WARNING if is_block else logging.INFO):
         log_from_engine(log, level, "waiting for %s: %s", name, cause)
-
-
-def warn_about_nesting(kind: str, path: tuple[str, ...], problem: str) -> None:
-    """Warn once for each top-level name. There may be a path for every user, and parents may be locked on purpose."""
-    reported, call = _nesting_warnings.setdefault(kind, {}), object()
-    if len(reported) < NESTING_WARNINGS_MAX and reported.setdefault(path[:1], call) is call:
-        advice = "unless that is intended, use paths side by side, such as ('name', 'all') and ('name', 'user', 7)"
-        logging.getLogger("lessor.client.lock").warning("%s; %s. This warning is not repeated", problem, advice)
-
-
-def warn_about_nested_units(resources: tuple[Resource, ...]) -> None:
-    """Report a request whose semaphore cannot be shared with other requests of the same shape."""
-    if COUNT not in [resource.mode for resource in resources]:
-        return
-    resources = drop_covered(resources)
-    for resource in resources:
-        if resource.mode == COUNT and (relative := find_relative(resources, (resource,))):
-            names = f"units of {format_name(resource.path)} together with {format_name(relative.path)}"
-            problem = f"requests for {names} are granted one at a time, whatever the limits, because {NESTING_RULE}"
-            warn_about_nesting("units", max(resource.path, relative.path), problem)
 
 
 class WatchLog:

@@ -16,6 +16,7 @@ from ...core.variables import describe_unknown, find_unknown
 from ...core.wire.commands import DEFAULT_NAMESPACE
 from ...transport.local.endpoint import find_directory, pin_directory
 from ...transport.security.keys import is_key_text
+from ..warnings import is_first_warning
 
 ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
 """The environment variable that names the nodes and, in a URL, the namespace."""
@@ -69,26 +70,23 @@ _NO_SETTINGS: Final = Settings()
 _CONFIGURED: Final = "lessor.configure() or Django's LESSOR setting"
 
 _configured: Settings | None = None
-_reported_variables: set[str] = set()
 _test_clusters: list[tuple[str, str]] = []
 _implicit_clients: "weakref.WeakKeyDictionary[_Closable, str]" = weakref.WeakKeyDictionary()
 """The connections of clients that were given no namespace, and the one that each got."""
 
 
-@lru_cache(16)  # warn once, not for every client
 def warn_about_url(problem: str) -> None:
-    log.warning("%s", problem)
+    if is_first_warning("url", problem):
+        log.warning("%s", problem)
 
 
 def take_variable_warnings(*, only_misspelled: bool = True) -> list[str]:
     """Return a warning for each unknown environment variable that this process has yet to report."""
-    found = {
-        name: nearest
+    return [
+        describe_unknown(name, nearest)
         for name, nearest in find_unknown(os.environ).items()
-        if name not in _reported_variables and (nearest or not only_misspelled)
-    }
-    _reported_variables.update(found)
-    return [describe_unknown(name, nearest) for name, nearest in found.items()]
+        if (nearest or not only_misspelled) and is_first_warning("unknown_variable", name)
+    ]
 
 
 def warn_about_variables() -> None:
@@ -206,8 +204,9 @@ def _warn_if_ignored(used: str) -> None:
         _warn_ignored(source, namespace, used)
 
 
-@lru_cache(16)  # warn once, not for every client
 def _warn_ignored(source: str, namespace: str, used: str) -> None:
+    if not is_first_warning("ignored_namespace", source, namespace, used):
+        return
     log.warning(
         "%s selects the namespace %r, but this client uses %r, so its locks do not exclude those of lessor.lock(). "
         "To keep them there, pass that namespace, as in connect(namespace=%r). To move them, stop the program on all "

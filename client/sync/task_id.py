@@ -1,6 +1,5 @@
 """Thread and greenlet IDs, used to track which of them owns a lease."""
 
-import functools
 import logging
 import threading
 
@@ -8,6 +7,7 @@ from ..runtime.engine_log import log_from_engine
 from ..runtime.green import spawned_greenlet
 from ..runtime.task_ids import current_thread_id
 from ..shared.client_ref import EventLoop
+from ..warnings import is_first_warning
 
 current_task_id = current_thread_id
 
@@ -22,12 +22,13 @@ def client_scope() -> EventLoop | None:
     return None
 
 
-@functools.cache
 def warn_about_event_loop() -> None:
     """Warn once that a queued caller is blocking its event loop. This runs in the engine thread.
 
     Notebooks run all their code inside an event loop, so this must not raise, and its advice must be safe there too.
     """
+    if not is_first_warning("blocked_event_loop"):
+        return
     log_from_engine(
         logging.getLogger("lessor.client.lock"),
         logging.WARNING,

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NoReturn
 from ..errors import AcquireTimeout, BadRequest, LockMisused
 from ..runtime.with_statement import ExitDescriptor, WithStatement
 from ..sansio.causes import NESTING_RULE
-from ..shared.progress_log import warn_about_nesting
+from ..shared.nesting_warnings import warn_about_nesting
 from ..shared.wrong_api import BlockingOnly
 from .lease import Lease
 from .lock import Lock

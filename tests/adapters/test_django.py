@@ -30,6 +30,7 @@ from lessor.fencing import GuardBusy, SqlGuard
 
 from ..support import databases, postgres
 from ..support.children import read_program
+from ..support.given_warnings import forget_warnings
 from ..support.tiers import database_tier, mostly_slow
 from ..support.waiting import until
 from .stacks import add_django_database
@@ -157,6 +158,7 @@ def test_in_a_test_case_the_lock_ends_where_it_would_in_production_in_any_test_o
 @pytest.fixture
 def count_warnings(alias, caplog, monkeypatch):
     """Return a function that counts the warnings about plain locks, as in a process that has had none yet."""
+    forget_warnings()
     monkeypatch.setattr(holds, "on_grant", None)
     apps.get_app_config("lessor").ready()
     return lambda: caplog.text.count("use lessor.adapters.django.locked_transaction")

@@ -19,6 +19,7 @@ from lessor.transport.security.keys import generate_credentials, parse_key_text,
 from lessor.transport.security.secret import parse_secret
 from lessor.web import make_app
 
+from ..support.given_warnings import forget_warnings
 from ..support.nodes import running_node
 from ..support.platforms import require_linux
 from ..support.tiers import mostly_slow
@@ -281,7 +282,7 @@ def test_the_secret_is_not_taken_for_a_public_key(run, monkeypatch, tmp_path):
 
 @pytest.mark.slow
 def test_doctor_does_not_warn_about_its_own_namespace(node, run, caplog):
-    settings._warn_ignored.cache_clear()
+    forget_warnings()
     run("doctor")
     assert "selects the namespace" not in caplog.text
 

@@ -18,11 +18,11 @@ import lessor
 from lessor.cli import exit_codes
 from lessor.cli.commands.web import check_exposure
 from lessor.cli.log import CommandLog
-from lessor.client.shared.settings import _warn_ignored
 from lessor.core.extras import explain_install
 from lessor.web.clients import ClientPool
 
 from ..cli.commands import CliResult, finish, lessor_process, read_until, run_main
+from ..support.given_warnings import forget_warnings
 from ..support.sockets import HOST, free_port
 from .conftest import WebClient
 from .helpers import acquire_lock, run_web_process
@@ -57,7 +57,7 @@ def test_requests_without_a_namespace_use_that_of_the_url(service: str) -> None:
 
 
 def test_a_list_of_nodes_keeps_the_namespace_of_a_url_and_warns_about_any_other(monkeypatch, caplog) -> None:
-    _warn_ignored.cache_clear()
+    forget_warnings()
     monkeypatch.setenv("LESSOR_NAMESPACE", "shop")
     assert ClientPool("127.0.0.1:1").namespace == "default"
     assert "selects the namespace 'shop'" in caplog.text

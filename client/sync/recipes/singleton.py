@@ -25,8 +25,8 @@ from ...sansio.causes import NESTING_RULE
 from ...shared.acquire_options import NO_NAME, parse_acquire_options
 from ...shared.client_ref import ClientRef
 from ...shared.functions import ensure_finished, prepare_decorator
+from ...shared.nesting_warnings import warn_about_nesting
 from ...shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, Period, find_period
-from ...shared.progress_log import warn_about_nesting
 from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
 from ...shared.settings import resolve
 from ...shared.unused_marks import UnusedMarks

@@ -19,10 +19,10 @@ import pytest
 
 import lessor
 from lessor.client.shared import client_ref, settings
-from lessor.client.sync import task_id
 from lessor.recipes import SKIPPED, job_lease, singleton
 from lessor.testing.admin import end_session
 
+from ...support.given_warnings import count_remembered, forget_warnings
 from ...support.tiers import mostly_slow
 from ...support.waiting import until
 
@@ -34,7 +34,7 @@ def _environment(node, client, monkeypatch):
     monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
     monkeypatch.setenv("LESSOR_NAMESPACE", client.namespace)
     monkeypatch.setattr(settings, "_configured", None)
-    settings._warn_ignored.cache_clear()
+    forget_warnings()
     yield
     client_ref._pool.clear()
 
@@ -122,13 +122,14 @@ def test_the_blocking_lock_warns_inside_an_event_loop_only_if_it_has_to_wait(cli
     async def cell():
         with lessor.lock("free"), lessor.try_lock("held") as lease:
             assert lease is None
-        assert not task_id.warn_about_event_loop.cache_info().currsize
+        assert not count_remembered("blocked_event_loop")
         until(wait_for_the_holder, "the warning")
 
-    task_id.warn_about_event_loop.cache_clear()
+    forget_warnings()
     with client.lock("held"):
         assert not wait_for_the_holder(), "no loop is running"
         asyncio.run(cell())
+    assert count_remembered("blocked_event_loop") == 1
     assert "notebook" in caplog.text
     assert "asyncio.to_thread" in caplog.text
 

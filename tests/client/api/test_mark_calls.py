@@ -197,6 +197,14 @@ async def test_two_limits_on_one_name_warn_once(api, recwarn):
     assert message.startswith("'a' has a limit per 60s and one per 3600s")
 
 
+def test_each_client_warns_about_two_limits_on_one_name(namespace_url):
+    for _ in range(2):
+        with lessor.connect(namespace_url) as client:
+            client.rate_limit("a", 9, per="1m")(lambda: None)()
+            with pytest.warns(RuntimeWarning, match="its own name"):
+                client.rate_limit("a", 9, per="1h")(lambda: None)()
+
+
 @pytest.mark.parametrize("use", ["block", "function", "generator"])
 @pytest.mark.parametrize("is_combined", [False, True])
 def test_the_warning_about_two_limits_points_at_the_call(client, use, is_combined):

@@ -12,9 +12,10 @@ import lessor.aio
 from lessor.cli.app import main as run_command
 from lessor.cli.commands.lock import supervisor
 from lessor.client.sansio.causes import NESTING_RULE, describe_blockers
-from lessor.client.shared import connection, progress_log
+from lessor.client.shared import connection, nesting_warnings
 from lessor.core.wire.inspection import ListBlockers
 
+from ...support.given_warnings import forget_warnings
 from ...support.waiting import until
 
 pytestmark = pytest.mark.usefixtures("long_grace_periods")
@@ -25,7 +26,7 @@ both_ways = pytest.mark.parametrize(("held", "wanted"), [(PARENT, CHILD), (CHILD
 
 @pytest.fixture(autouse=True)
 def fresh_process(monkeypatch):
-    monkeypatch.setattr(progress_log, "_nesting_warnings", {})
+    forget_warnings()
     monkeypatch.setattr(connection, "LOOKUP_WINDOW_MS", 3_600_000)
     for api in ("aio", "sync"):
         monkeypatch.setattr(f"lessor.client.{api}.lease_client.LOOKUP_TIMEOUT_MS", 60_000)
@@ -44,8 +45,8 @@ def test_units_of_a_path_and_its_parent_warn_once(client, caplog):
 
 def test_many_names_do_not_flood_the_log(caplog):
     for tenant in map(str, range(100)):
-        progress_log.warn_about_nested_units((lessor.units(tenant), lessor.units((tenant, 1))))
-    assert caplog.text.count(NESTING_RULE) == progress_log.NESTING_WARNINGS_MAX
+        nesting_warnings.warn_about_nested_units((lessor.units(tenant), lessor.units((tenant, 1))))
+    assert caplog.text.count(NESTING_RULE) == nesting_warnings.NESTING_WARNINGS_MAX
 
 
 def test_a_waiter_does_not_blame_a_semaphore_with_free_units(client):

@@ -14,10 +14,10 @@ import lessor
 from lessor import AcquireTimeout, BadRequest, ClientClosed, LockMisused
 from lessor.client.sansio.cluster import History
 from lessor.client.sansio.protocol import Protocol
-from lessor.client.shared.limit_warnings import warn_about_old_nodes
 from lessor.client.shared.refusals import FLOOD_REFUSALS
 from lessor.client.sync import permit_requests
 
+from ...support.given_warnings import forget_warnings
 from ...support.waiting import until
 from .test_conformance import api, call, outcome, scenario  # noqa: F401 - `api` is a fixture
 from .test_mark_calls import sent  # noqa: F401 - a fixture
@@ -161,14 +161,14 @@ def test_a_refusal_by_the_client_lets_other_tasks_run(node, client):
 
 
 def test_a_current_node_is_not_reported_as_old(client, caplog):
-    warn_about_old_nodes.cache_clear()
+    forget_warnings()
     with hourly(client, "a", 2) as permit:
         assert (permit.remaining, "ClusterTooOld" in caplog.text) == (1, False)
 
 
 @pytest.mark.slow
 def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_any_work(old, caplog):
-    warn_about_old_nodes.cache_clear()
+    forget_warnings()
     with start_old(old, "-c", OLD_NODE) as process:
         with lessor.connect(process.stdout.readline().split()[0]) as client:
             for timeout in (0, None):
@@ -191,7 +191,7 @@ def test_each_old_cluster_is_reported_once_whichever_clients_use_it(old, caplog)
         async with lessor.aio.connect(endpoints) as client, hourly(client, "a", 9):
             pass
 
-    warn_about_old_nodes.cache_clear()
+    forget_warnings()
     with start_old(old, "-c", OLD_NODE) as first, start_old(old, "-c", OLD_NODE) as second:
         for process in (first, second):
             asyncio.run(use(endpoints := process.stdout.readline().split()[0]))

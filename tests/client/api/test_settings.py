@@ -15,6 +15,7 @@ from lessor.cli.app import main
 from lessor.client.shared import settings
 from lessor.client.shared.client import Options, SessionOptions
 
+from ...support.given_warnings import forget_warnings
 from ...support.tiers import mostly_slow
 
 
@@ -50,7 +51,7 @@ def test_a_namespace_is_never_ignored_silently(lessor_node, monkeypatch, caplog,
     if in_code:
         lessor.configure(namespace="shop")
     for entry in FOLLOW + JOBS + IGNORE:
-        settings._warn_ignored.cache_clear()
+        forget_warnings()
         caplog.clear()
         follows = entry in FOLLOW or (in_code and entry in JOBS)
         assert entry(lessor_node).namespace == ("shop" if follows else "default")
@@ -63,7 +64,7 @@ def test_a_namespace_is_never_ignored_silently(lessor_node, monkeypatch, caplog,
 def url(node, monkeypatch):
     monkeypatch.setattr(settings, "_configured", None)
     monkeypatch.setattr(settings, "_implicit_clients", weakref.WeakKeyDictionary())
-    settings._warn_ignored.cache_clear()
+    forget_warnings()
     return node.endpoints.replace("tcp://", "lessor://") + "/shop"
 
 
@@ -194,7 +195,7 @@ URL_READERS = {
 def test_a_url_that_was_cut_short_warns_once(node, monkeypatch, caplog, read):
     monkeypatch.setattr(settings, "_configured", None)
     for tail, warnings in ((",", 1), ("/", 1), (",/", 1), ("", 0), ("/default", 0), (",/default/", 0)):
-        settings.warn_about_url.cache_clear()
+        forget_warnings()
         settings._split_variable.cache_clear()
         caplog.clear()
         read(node.endpoints.replace("tcp", "lessor") + tail)
