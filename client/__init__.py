@@ -48,6 +48,7 @@ What is built on that
   A result names its function with `shared/origins.py`.
   Decorators that accept a function as the name start with `prepare_decorator` in `shared/functions.py`.
   `shared/generators.py` wraps generators, and `shared/unused_marks.py` undoes a call that ends before its work begins.
+- `aio/denials.py` explains why a claim that may not wait was denied, and `sansio/causes.py` why one is still queued.
 - `aio/recipes/` has elections, semaphores, singleton jobs and more. `aio/client.py` has a factory method for each, and
   `aio/default_client.py` has the calls that use the default client.
 - `shared/presence.py` keeps a file locked, so that this process's death frees its locks. In a session directory,
@@ -63,6 +64,7 @@ The supporting modules
 - `errors.py`, `states.py`, `views.py`, `overview.py` and `ticket.py` define what the user gets back. Pickles name a
   class by its module, so moving one breaks task queues whose workers run different releases.
 - `operations.py`, `access.py` and `holders.py` have the requests for stored objects, access rules and Juju's leases.
+  `operations.py` also pages through listings, including those of holders and waiters.
 - `runtime/` deals with the interpreter and the process: forks, exit, green threads and the keeper subprocess.
 - `ops/` serves tools such as the CLI and the dashboard. `status.py` is the former location of `ops/status.py`.
 """

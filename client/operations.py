@@ -1,4 +1,4 @@
-"""Requests for semaphores, pins, namespaces and registers, each paired with a parser for its result.
+"""Requests for semaphores, pins, namespaces, registers and listings, each paired with a parser for its result.
 
 This module does no I/O, so the blocking and asyncio clients share it.
 """
@@ -23,11 +23,13 @@ from ..core.wire.commands import (
     CreateNamespace,
     CreateSemaphore,
     DeleteSemaphore,
+    Describe,
     DescribeNamespace,
     DropNamespace,
     EraseRegister,
     GetRegister,
     HeldBy,
+    ListClaims,
     ListRecords,
     NamespaceConfig,
     Operation,
@@ -51,6 +53,7 @@ from ..core.wire.events import Event
 from ..core.wire.inspection import Search
 from ..core.wire.labels import split_label
 from ..core.wire.results import (
+    ClaimPage,
     ClaimStatus,
     Done,
     EventPage,
@@ -66,10 +69,12 @@ from ..core.wire.results import (
     SessionInfo,
 )
 from ..core.wire.validation import check_flag, check_operation, check_transaction_part
+from .clock import Anchor
 from .durations import Duration, to_milliseconds, ttl_to_milliseconds
 from .errors import ServiceBusy, check_result, expect
 from .normalization import normalize
 from .resources import Name, to_path
+from .views import Description, LeaseView, build_description, select_overlapping, to_lease_view
 
 T = TypeVar("T")
 InfoT = TypeVar("InfoT")
@@ -512,6 +517,53 @@ def list_records(kind: str, namespace: str, info_type: type[InfoT], *, view: Cal
         cursor = page.cursor
         if not cursor:
             return views
+
+
+def list_claims(namespace: str, get_anchor: Callable[[], Anchor]) -> Steps[list[LeaseView]]:
+    """Fetch all holders and waiters. Each page is converted with the clock anchor that is current when it arrives."""
+    views: list[LeaseView] = []
+    cursor = 0
+    while True:
+        page = expect((yield ListClaims(namespace, cursor, limits.LIST_PAGE_MAX)), ClaimPage)
+        views += _to_lease_views(page, get_anchor())
+        cursor = page.cursor
+        if not cursor:
+            return views
+
+
+def list_claims_on(namespace: str, path: tuple[str, ...], get_anchor: Callable[[], Anchor]) -> Steps[list[LeaseView]]:
+    """Fetch the holders and waiters of a path, and of the paths that overlap it."""
+    page = expect((yield Describe(namespace, path)), ClaimPage)
+    return (yield from _complete_page(page, namespace, path, get_anchor))
+
+
+def describe_path(namespace: str, path: tuple[str, ...], get_anchor: Callable[[], Anchor]) -> Steps[Description]:
+    """Fetch the same claims as `list_claims_on`, along with everything else that the service knows about the path."""
+    page = expect((yield Describe(namespace, path)), ClaimPage)
+    clock_ms = get_anchor().clock_ms
+    views = yield from _complete_page(page, namespace, path, get_anchor)
+    (path_info,) = page.path_info
+    return build_description(views, path_info, clock_ms)
+
+
+def _complete_page(
+    page: ClaimPage, namespace: str, path: tuple[str, ...], get_anchor: Callable[[], Anchor]
+) -> Steps[list[LeaseView]]:
+    """Return the claims in a response to `Describe`, followed by those that did not fit in it.
+
+    `Describe` does not sort by claim number, so `ListClaims` cannot continue from its cursor. Finding the remaining
+    claims therefore takes a listing of the whole namespace.
+    """
+    views = _to_lease_views(page, get_anchor())
+    if not page.cursor:
+        return views
+    known = {view.claim for view in views}
+    listed = yield from list_claims(namespace, get_anchor)
+    return views + select_overlapping([view for view in listed if view.claim not in known], path)
+
+
+def _to_lease_views(page: ClaimPage, anchor: Anchor) -> list[LeaseView]:
+    return [to_lease_view(info, anchor) for info in page.claims]
 
 
 def search_sessions(namespace: str) -> Steps[list[Session]]:

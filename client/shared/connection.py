@@ -31,9 +31,6 @@ CLOSE_TIMEOUT_MS = 2_000
 LOOKUPS_MAX, LOOKUP_WINDOW_MS = 10, 10_000
 """How often a client may ask why a claim was denied, so that a flood of denials does not double its requests."""
 
-LOOKUP_TIMEOUT_MS = 1_000
-"""How long that may take. The outcome is already known, and the lookup only adds detail."""
-
 R_co = TypeVar("R_co", covariant=True)
 H_co = TypeVar("H_co", covariant=True)
 

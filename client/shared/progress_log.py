@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 
 class ProgressLog:
-    """Warns about the slow requests that a caller awaits. For a queued caller, those are the pings."""
+    """Warns when a request that a caller awaits is slow. A queued caller has none in flight, so its pings count."""
 
     def __init__(self) -> None:
         self._since_ms: int | None = None
@@ -41,7 +41,7 @@ class ProgressLog:
         if oldest is None or now_ms - oldest.started_ms < FIRST_WARNING_MS:
             self._since_ms = None
             return
-        if self._since_ms is None:  # otherwise the wait goes on, even if the call that began it has timed out
+        if self._since_ms is None:  # an outage is timed from its first slow request, even after that one times out
             self._since_ms, self._warn_after_ms = oldest.started_ms, FIRST_WARNING_MS
         waited_ms = now_ms - self._since_ms
         if waited_ms >= self._warn_after_ms:
@@ -58,7 +58,7 @@ class ProgressLog:
 
 
 def log_blocker(name: str, cause: str, is_block: bool) -> None:  # noqa: FBT001
-    """Log why a claim is queued. Waiting for a holder is a lock's purpose, so only a block deserves a warning."""
+    """Log why a claim is queued. Waiting for a holder is normal, so warn only of a block, such as a lock delay."""
     if log.isEnabledFor(level := logging.WARNING if is_block else logging.INFO):
         log_from_engine(log, level, "waiting for %s: %s", name, cause)
 

@@ -30,6 +30,7 @@ from ...shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, Period, find_period
 from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
 from ...shared.settings import resolve
 from ...shared.unused_marks import UnusedMarks
+from ..denials import look_up_relative
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .markers import Start, check_min_hold, choose_period, mark_start, read_wall_ms, wait_for_marker
@@ -245,7 +246,7 @@ class _Job:
         cause = str(error)
         # The error may lack the cause after a short wait, or if many jobs were skipped at the same moment.
         should_ask = not cause.endswith(NESTING_RULE) and (self.timeout or (self.every is not None and path[1:]))
-        if should_ask and (relative := client._find_relative([Resource(path)], path)):  # noqa: SLF001 - package-private
+        if should_ask and (relative := look_up_relative(client, [Resource(path)], path)):
             cause = f"{relative}; {NESTING_RULE}"
         if not cause.endswith(NESTING_RULE):
             return _skip(client, path, path, "held by {holder!r} since {since}")

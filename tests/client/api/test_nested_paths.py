@@ -29,7 +29,7 @@ def fresh_process(monkeypatch):
     forget_warnings()
     monkeypatch.setattr(connection, "LOOKUP_WINDOW_MS", 3_600_000)
     for api in ("aio", "sync"):
-        monkeypatch.setattr(f"lessor.client.{api}.lease_client.LOOKUP_TIMEOUT_MS", 60_000)
+        monkeypatch.setattr(f"lessor.client.{api}.denials.LOOKUP_TIMEOUT_MS", 60_000)
 
 
 def seats(user, total="llm"):

@@ -146,8 +146,8 @@ def test_a_call_that_overlaps_configure_stays_on_one_client(monkeypatch, client,
 
         monkeypatch.setattr(pooled_class, name, reconfigure)
 
-    record("_fetch_claims")
-    record("_fetch_remaining_claims")
+    record("_run_steps")
+    record("_execute")
     describe = api.default_client().describe
     with client.lock("x") as lease:
         for tokens in ([lease.token], []):  # the second call follows the new settings

@@ -1,0 +1,54 @@
+# Generated from client/aio/denials.py by tools/make_blocking.py: edit that file, then run `make format`.
+"""Explains why the service denied a claim that was not allowed to wait."""
+
+from collections.abc import Sequence
+
+from ...core.wire.commands import Claim, ClaimAny, Describe, Validate
+from ...core.wire.resources import Resource
+from ...core.wire.results import ClaimPage, Denied, Valid
+from ..clock import now_ms
+from ..errors import LessorError
+from ..resources import format_pool, format_resources
+from ..sansio.causes import NESTING_RULE, describe_relative
+from .admin import AdminClient
+
+LOOKUP_TIMEOUT_MS = 1_000
+"""How long the lookup of a blocker may take. The outcome is already known, and the lookup only adds detail."""
+
+
+def explain_denial(client: AdminClient, claim: Claim | ClaimAny, denial: Denied) -> str:
+    """Return the message for a denied claim.
+
+    A denial names the blocking holder, but not the path that it holds. If that path may be a parent or a child of the
+    requested one, an extra request looks it up, because users rarely expect such a conflict.
+    """
+    # A denial that has paths, but neither a holder nor a lock delay, means that a path below them is held or awaited.
+    is_below = bool(denial.paths) and not (denial.holder or denial.tombstones)
+    # Otherwise the holder may hold a parent. That is worth a lookup only for a path with several segments.
+    paths = denial.paths if is_below else [each.path for each in claim.resources if denial.holder and each.path[1:]]
+    relative = ""
+    if paths and client._connection.admit_lookup():  # noqa: SLF001 - package-private
+        relative = look_up_relative(client, claim.resources, paths[0], denial.token)
+    if isinstance(claim, ClaimAny):  # the denial's own reason covers only one name of the pool
+        reason = "the names are held, or awaited by earlier callers"
+        detail = relative and f"; {relative}; {NESTING_RULE}"
+        return f"{format_pool(claim.resources, claim.count)} was not granted: {reason}{detail}"
+    reason = f"{relative or denial.reason}; {NESTING_RULE}" if relative or is_below else denial.reason
+    return f"{format_resources(claim.resources)} is not free{reason and f': {reason}'}"
+
+
+def look_up_relative(client: AdminClient, wanted: Sequence[Resource], path: tuple[str, ...], token: int = 0) -> str:
+    """Describe the holder or waiter of a parent or child that blocks `wanted`, or return "" if none is found.
+
+    Given a fencing token, only that lease is checked. Otherwise, the claims that overlap `path` are.
+    """
+    query = Validate(token) if token else Describe(client.namespace, path)
+    try:
+        timeout_ms = min(LOOKUP_TIMEOUT_MS, client._connection.request_timeout_ms)  # noqa: SLF001 - package-private
+        result = client._execute(query, now_ms() + timeout_ms)  # noqa: SLF001 - package-private
+    except LessorError:  # the denial stands, even if the service is down or the access key may not see the blocker
+        return ""
+    if isinstance(result, Valid):
+        return describe_relative([result.claim], wanted)
+    on_path = [resource for resource in wanted if resource.path == path]
+    return describe_relative(result.claims, on_path) if isinstance(result, ClaimPage) else ""
