@@ -42,11 +42,23 @@ class AcquireTimeout(LessorError, TimeoutError):
     """
 
     retry_after: float | None = None  # pickles from earlier releases lack it
+    _is_caused_by_nesting = False  # whether a parent or a child of the requested path is known to be the blocker
 
     def __init__(self, text: str, *, indefinite: bool = False, retry_after: float | None = None) -> None:
         super().__init__(text)
         self.retry_after = retry_after
         self.indefinite = indefinite
+
+
+def make_acquire_timeout(text: str, *, is_nested: bool, indefinite: bool = False) -> AcquireTimeout:
+    """Return an error that records whether a parent or a child blocked the claim. That is not part of its API."""
+    error = AcquireTimeout(text, indefinite=indefinite)
+    error._is_caused_by_nesting = is_nested  # noqa: SLF001 - module-private
+    return error
+
+
+def is_caused_by_nesting(error: AcquireTimeout) -> bool:
+    return error._is_caused_by_nesting  # noqa: SLF001 - module-private
 
 
 class AcquireCancelled(LessorError):

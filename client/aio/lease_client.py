@@ -10,9 +10,10 @@ from types import TracebackType
 from typing import Literal, NoReturn, Self
 
 from ...core import limits
+from ...core.wire import causes
 from ...core.wire.commands import Claim, ClaimAny, Release, Validate
 from ...core.wire.resources import Mode, Resource
-from ...core.wire.results import FREE_REASON, ClaimStatus, Denied, Released, Valid
+from ...core.wire.results import ClaimStatus, Denied, Released, Valid
 from ...core.wire.validation import check_flag, check_namespace
 from .. import operations
 from ..clock import Anchor, now_ms
@@ -584,7 +585,7 @@ class LeaseClient(AdminClient):
         """
 
         def is_free(result: AcquireResult) -> bool:
-            return not isinstance(result, Denied) and expect(result, ClaimStatus).reason == FREE_REASON
+            return not isinstance(result, Denied) and expect(result, ClaimStatus).cause == causes.FREE
 
         options: AcquireOptions[Lease] = parse_acquire_options(
             Resource(to_path(name), Mode.OBSERVE), None, timeout, allow_async=True
@@ -910,7 +911,7 @@ class LeaseClient(AdminClient):
                 span.fail(error)
             raise
         if denials and required:
-            raise AcquireTimeout(await explain_denial(self, claim, denials[0]))
+            raise await explain_denial(self, claim, denials[0])
         if lease is not None and options.keeper:
             try:
                 await lease._wait_for_keeper()  # noqa: SLF001 - package-private

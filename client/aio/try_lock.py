@@ -3,9 +3,8 @@
 from types import TracebackType
 from typing import TYPE_CHECKING, NoReturn
 
-from ..errors import AcquireTimeout, BadRequest, LockMisused
+from ..errors import AcquireTimeout, BadRequest, LockMisused, is_caused_by_nesting
 from ..runtime.with_statement import ExitDescriptor, WithStatement
-from ..sansio.causes import NESTING_RULE
 from ..shared.nesting_warnings import warn_about_nesting
 from ..shared.wrong_api import AsyncOnly
 from .lease import Lease
@@ -46,7 +45,7 @@ class TryLock(AsyncOnly):
             if error.indefinite:  # the service did not respond, so the lock may be free
                 raise
             self._statement.entry = None
-            if str(error).endswith(NESTING_RULE):  # the block will assume that another caller is doing its work
+            if is_caused_by_nesting(error):  # the block will assume that another caller is doing its work
                 path = self._lock._options.resources[0].path  # noqa: SLF001 - package-private
                 warn_about_nesting("try_lock", path, f"try_lock got no lease, because {error}")
             return None

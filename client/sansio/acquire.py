@@ -21,10 +21,9 @@ from ...core.text import format_name
 from ...core.wire import causes, versions
 from ...core.wire.commands import FOREVER, ClaimAny, ClaimPermits, ClaimRequest, Ping, Release
 from ...core.wire.inspection import ListBlockers
-from ...core.wire.reasons import format_cause, format_reason
+from ...core.wire.reasons import format_cause
 from ...core.wire.resources import COUNT, OBSERVE
 from ...core.wire.results import (
-    FREE_REASON,
     GONE,
     HELD,
     Blockers,
@@ -36,11 +35,11 @@ from ...core.wire.results import (
     Pong,
     Renewed,
 )
-from ..errors import AcquireTimeout, ClientClosed, DirectoryUnusable, Unavailable, to_error
+from ..errors import ClientClosed, DirectoryUnusable, Unavailable, make_acquire_timeout, to_error
 from ..resources import format_pool
 from ..states import LeaseState, Loss
 from .calls import Callback, ResultOrError, ignore_result
-from .causes import QUEUED, describe_blockers
+from .causes import QUEUED, WaitCause, describe_blockers
 from .held_leases import HeldLeases
 from .records import (
     Acquire,
@@ -202,11 +201,13 @@ class AcquireTable:
     def _ask_for_blockers(self, acquire: Acquire) -> None:
         def done(result: ResultOrError) -> None:
             if isinstance(result, Blockers) and self.on_blocked is not None:
-                cause, is_block = describe_blockers(result, acquire.operation, self._requests.selector.configured)
-                if cause and cause != acquire.blocked_by:
-                    self.on_blocked(_format_name(acquire), cause, is_block)
+                cause = describe_blockers(result, acquire.operation, self._requests.selector.configured)
+                if not cause.text:
+                    return
+                if cause != acquire.blocked_by:
+                    self.on_blocked(_format_name(acquire), cause.text, cause.is_block)
                 for other in alike:
-                    other.blocked_by = cause or other.blocked_by
+                    other.blocked_by = cause
 
         now_ms, wanted = self._timers.now_ms, (acquire.operation.namespace, acquire.operation.resources)
         self._may_ask_at_ms = now_ms + ASK_PAUSE_MS
@@ -301,7 +302,8 @@ class AcquireTable:
                 self._on_marked(acquire, result)
             elif result.phase == GONE:
                 # Only observers get here: either the name is free, or the claim was not allowed to wait.
-                self._finish(acquire, replace(result, reason=format_reason(result)))
+                cause = causes.FREE if _has_cause(result, causes.FREE) else causes.HELD
+                self._finish(acquire, replace(result, cause=cause))
             elif acquire.finished or acquire.withdrawing:
                 self._withdraw_claim(acquire, result.claim)
             elif result.phase == HELD:
@@ -380,8 +382,8 @@ class AcquireTable:
             if acquire.is_observer and not acquire.withdrawing:
                 # The session is alive and the claim has no timeout, so the name must have become free, even if the
                 # notice that said so was lost.
-                self._finish(acquire, replace(status, reason=FREE_REASON))
-            elif (cause := _mark_cause(acquire)) and format_reason(status) == format_cause(cause, ""):
+                self._finish(acquire, replace(status, cause=causes.FREE))
+            elif (cause := _mark_cause(acquire)) and _has_cause(status, cause):
                 # Only a notice says when the mark was set. A pong shows no more than that it has not ended yet.
                 assert not isinstance(acquire.operation, ClaimAny)
                 set_ms = self._requests.anchor.clock_ms if clock_ms is None else clock_ms
@@ -543,16 +545,24 @@ def _timeout_error(acquire: Acquire, *, indefinite: bool) -> LessorError:
         return Unavailable(
             f"{_format_name(acquire)}: the grant notification did not arrive in time", indefinite=indefinite
         )
-    cause = acquire.blocked_by or (QUEUED if acquire.waiters_ahead else "")
-    text = f"{_format_name(acquire)} was not granted in time{outage or (cause and f': {cause}')}"
-    return AcquireTimeout(text, indefinite=indefinite)
+    cause = acquire.blocked_by or WaitCause(QUEUED if acquire.waiters_ahead else "")
+    text = f"{_format_name(acquire)} was not granted in time{outage or (cause.text and f': {cause.text}')}"
+    return make_acquire_timeout(text, is_nested=cause.is_nested, indefinite=indefinite)
 
 
 def _mark_cause(acquire: Acquire) -> str:
-    """Return how a claim for a mark succeeds, or "". A node that has missed the `Announce` sends only its text."""
+    """Return how a claim for a mark succeeds, or "" for any other claim."""
     if isinstance(acquire.operation, ClaimAny) or not acquire.operation.mark_ms:
         return ""
     return causes.ALREADY_MARKED if acquire.operation.once else causes.MARKED
+
+
+def _has_cause(status: ClaimStatus, cause: str) -> bool:
+    """Return whether a claim has ended with this cause.
+
+    A 0.1.0 node, or one that has missed this client's `Announce`, sends the cause's fixed text instead of its code.
+    """
+    return status.cause == cause if status.cause else status.reason == format_cause(cause, "")
 
 
 _get_due_ms = attrgetter("ask_at_ms")

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ...core.text import format_command, format_name
+from ...core.value import value
 from ...core.wire import causes
 from ...core.wire.commands import ClaimRequest
 from ...core.wire.requests import StatusResponse
@@ -20,6 +21,17 @@ or may accept the client's next service key."""
 QUEUED: Final = "other claims are ahead of it"
 
 NESTING_RULE: Final = "a path and the paths below it exclude each other"
+
+
+@value
+class WaitCause:
+    """Why a claim is queued. The text is only for messages; decisions use the flags."""
+
+    text: str
+    is_block: bool = False
+    """Whether the cause is a lock delay, a restore or a mark, rather than another client."""
+    is_nested: bool = False
+    """Whether the blocker holds or awaits a parent or a child of the requested path."""
 
 
 class Failures:
@@ -72,8 +84,8 @@ def find_fault(status: StatusResponse) -> str:
     return "; ".join([found.cause for found in status.conditions if found.node and found.level == "fault"][:1])
 
 
-def describe_blockers(result: Blockers, claim: ClaimRequest, endpoints: Sequence[str]) -> tuple[str, bool]:
-    """Return what keeps a claim in its queue, and whether that is a block rather than another client."""
+def describe_blockers(result: Blockers, claim: ClaimRequest, endpoints: Sequence[str]) -> WaitCause:
+    """Return what keeps a claim in its queue. The text is empty if nothing does any longer."""
     kept = rule = ""
     for blocker in result.blockers:
         name = format_name(blocker.path)
@@ -81,28 +93,31 @@ def describe_blockers(result: Blockers, claim: ClaimRequest, endpoints: Sequence
             if tombstone.cause == causes.RESTORED:
                 path = blocker.path or claim.resources[0].path
                 show = format_command("show", path, namespace=claim.namespace, endpoints=",".join(endpoints))
-                return f"after a restore, leases of the old cluster may still be held; see `{show}`", True
-            return f"a lock delay blocks {name} since the lease of {tombstone.holder!r} ended", True
+                return WaitCause(
+                    f"after a restore, leases of the old cluster may still be held; see `{show}`", is_block=True
+                )
+            return WaitCause(f"a lock delay blocks {name} since the lease of {tombstone.holder!r} ended", is_block=True)
         if blocker is result.blockers[0] and (relative := describe_relative(blocker.claims, claim.resources)):
             rule = f"; {NESTING_RULE}"
             if blocker.reason == "capacity":  # older nodes report that, even if units are free
-                return relative + rule, False
+                return WaitCause(relative + rule, is_nested=True)
             if blocker.reason == "queued" and blocker.claims[0].pool_count <= 1:
                 kept = f"{relative}, and "
         if blocker.reason == "capacity":
-            return f"the semaphore {name} has {blocker.units} of its {blocker.limit} units in use", False
+            return WaitCause(f"the semaphore {name} has {blocker.units} of its {blocker.limit} units in use")
         if blocker.reason == "rate_limit":
-            return f"{blocker.units} of the {blocker.limit} permits of {name} are in use", False
+            return WaitCause(f"{blocker.units} of the {blocker.limit} permits of {name} are in use")
         if blocker.reason == "marked":
             show = format_command("show", blocker.path, namespace=claim.namespace, endpoints=",".join(endpoints))
-            return f"{name} has a mark, which {blocker.claims[0].holder!r} set; see `{show}`", True
+            return WaitCause(f"{name} has a mark, which {blocker.claims[0].holder!r} set; see `{show}`", is_block=True)
         for other in blocker.claims:
             if other.token:
                 pins = f", and pinned by {blocker.pins[0]!r}" if blocker.pins else ""
-                return f"{kept}{name} is held by {other.holder!r} (token {other.token}){pins}{rule}", False
+                text = f"{kept}{name} is held by {other.holder!r} (token {other.token}){pins}{rule}"
+                return WaitCause(text, is_nested=bool(rule))
             if other.pool_count > 1 and not (kept or other.passed_over):
                 kept = f"{name} is kept for {other.holder!r}, which needs {other.pool_count} names at once, and "
-    return QUEUED if result.blockers else "", False
+    return WaitCause(QUEUED if result.blockers else "")
 
 
 def describe_relative(claims: Sequence[ClaimInfo], wanted: Sequence[Resource]) -> str:

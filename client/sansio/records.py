@@ -11,6 +11,7 @@ from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import ClaimInfo, ClaimStatus, Result
 from ..states import LeaseState, Loss
 from .calls import Call, Callback
+from .causes import WaitCause
 
 if TYPE_CHECKING:
     from .pool_requests import PoolRequests
@@ -161,7 +162,7 @@ class Acquire:
     picked: int = 0  # for an `any_of` claim, the index of the resource that was granted
     waiters_ahead: int = 0
     ask_at_ms: int = 0  # when to ask what it is waiting for
-    blocked_by: str = ""  # the response
+    blocked_by: WaitCause | None = None  # the response
     contended_token: int = 0  # a grant that was reported as contended, possibly before it was usable
     finished: bool = False
     withdrawing: bool = False

@@ -7,7 +7,7 @@ from ...core.wire.commands import Claim, ClaimAny, Describe, Validate
 from ...core.wire.resources import Resource
 from ...core.wire.results import ClaimPage, Denied, Valid
 from ..clock import now_ms
-from ..errors import LessorError
+from ..errors import AcquireTimeout, LessorError, make_acquire_timeout
 from ..resources import format_pool, format_resources
 from ..sansio.causes import NESTING_RULE, describe_relative
 from .admin import AdminClient
@@ -16,8 +16,8 @@ LOOKUP_TIMEOUT_MS = 1_000
 """How long the lookup of a blocker may take. The outcome is already known, and the lookup only adds detail."""
 
 
-def explain_denial(client: AdminClient, claim: Claim | ClaimAny, denial: Denied) -> str:
-    """Return the message for a denied claim.
+def explain_denial(client: AdminClient, claim: Claim | ClaimAny, denial: Denied) -> AcquireTimeout:
+    """Return the error for a denied claim.
 
     A denial names the blocking holder, but not the path that it holds. If that path may be a parent or a child of the
     requested one, an extra request looks it up, because users rarely expect such a conflict.
@@ -32,9 +32,12 @@ def explain_denial(client: AdminClient, claim: Claim | ClaimAny, denial: Denied)
     if isinstance(claim, ClaimAny):  # the denial's own reason covers only one name of the pool
         reason = "the names are held, or awaited by earlier callers"
         detail = relative and f"; {relative}; {NESTING_RULE}"
-        return f"{format_pool(claim.resources, claim.count)} was not granted: {reason}{detail}"
-    reason = f"{relative or denial.reason}; {NESTING_RULE}" if relative or is_below else denial.reason
-    return f"{format_resources(claim.resources)} is not free{reason and f': {reason}'}"
+        text = f"{format_pool(claim.resources, claim.count)} was not granted: {reason}{detail}"
+        return make_acquire_timeout(text, is_nested=bool(relative))
+    is_nested = bool(relative) or is_below
+    reason = f"{relative or denial.reason}; {NESTING_RULE}" if is_nested else denial.reason
+    text = f"{format_resources(claim.resources)} is not free{reason and f': {reason}'}"
+    return make_acquire_timeout(text, is_nested=is_nested)
 
 
 def look_up_relative(client: AdminClient, wanted: Sequence[Resource], path: tuple[str, ...], token: int = 0) -> str:

@@ -321,7 +321,7 @@ def test_the_command_that_a_waiter_logs_after_a_restore(shell, client):
     path = ODD_PATHS[-1]
     claim = Claim(client.namespace, (lessor.write(*path),), "me", b"", 0, 0, detached=False)
     pause = Blocker(0, 3, "lock_delay", (), tombstones=(Tombstone(1, "", 0, 0, 0, 9, "", causes.RESTORED),))
-    text, _ = describe_blockers(Blockers(None, (pause,), complete=True), claim, [shell.endpoints])
+    text = describe_blockers(Blockers(None, (pause,), complete=True), claim, [shell.endpoints]).text
     with client.lock(path, holder="the-holder"):
         assert "the-holder" in shell.paste(text, "show")
 

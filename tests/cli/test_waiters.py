@@ -47,7 +47,7 @@ def test_show_says_why_a_name_of_a_pool_is_idle(run: Run, service: str) -> None:
         executor.submit(client.acquire, "gpu1")
         until(lambda: len(client.waiting()) == 2, "the idle name is awaited")
         blockers = client._execute(ListBlockers(client.describe("gpu1")[-1].claim))
-        cause, _ = describe_blockers(blockers, blockers.claim, ())
+        cause = describe_blockers(blockers, blockers.claim, ()).text
         assert re.match(r"'gpu1' is kept for .*, and 'gpu0' is held", cause)
 
 

@@ -19,7 +19,7 @@ from ....core.text import format_name
 from ....core.wire.resources import Resource
 from ....core.wire.validation import check_path
 from ...durations import Duration, to_milliseconds
-from ...errors import AcquireTimeout, BadRequest, LessorError, LockMisused
+from ...errors import AcquireTimeout, BadRequest, LessorError, LockMisused, is_caused_by_nesting
 from ...resources import Name
 from ...sansio.causes import NESTING_RULE
 from ...shared.acquire_options import NO_NAME, parse_acquire_options
@@ -243,12 +243,12 @@ class _Job:
 
     def _skip_blocked(self, client: LeaseClient, path: tuple[str, ...], error: AcquireTimeout) -> Skipped:
         """Skip a call that did not get the lock. If a parent or a child is the cause, no host is running the job."""
-        cause = str(error)
+        cause, is_nested = str(error), is_caused_by_nesting(error)
         # The error may lack the cause after a short wait, or if many jobs were skipped at the same moment.
-        should_ask = not cause.endswith(NESTING_RULE) and (self.timeout or (self.every is not None and path[1:]))
-        if should_ask and (relative := look_up_relative(client, [Resource(path)], path)):
-            cause = f"{relative}; {NESTING_RULE}"
-        if not cause.endswith(NESTING_RULE):
+        needs_lookup = not is_nested and (self.timeout or (self.every is not None and path[1:]))
+        if needs_lookup and (relative := look_up_relative(client, [Resource(path)], path)):
+            cause, is_nested = f"{relative}; {NESTING_RULE}", True
+        if not is_nested:
             return _skip(client, path, path, "held by {holder!r} since {since}")
         warn_about_nesting("job", path, f"skipped the job {format_name(path)}: {cause}")
         log.info("skipped the job %s: %s", format_name(path), cause)

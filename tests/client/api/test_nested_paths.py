@@ -11,11 +11,13 @@ import lessor
 import lessor.aio
 from lessor.cli.app import main as run_command
 from lessor.cli.commands.lock import supervisor
+from lessor.client.errors import is_caused_by_nesting
 from lessor.client.sansio.causes import NESTING_RULE, describe_blockers
 from lessor.client.shared import connection, nesting_warnings
 from lessor.core.wire.inspection import ListBlockers
 
 from ...support.given_warnings import forget_warnings
+from ...support.timeouts import escalating_timeouts
 from ...support.waiting import until
 
 pytestmark = pytest.mark.usefixtures("long_grace_periods")
@@ -57,9 +59,10 @@ def test_a_waiter_does_not_blame_a_semaphore_with_free_units(client):
     (blocker,) = result.blockers
     assert (blocker.reason, blocker.path) == ("held", ("llm", "1"))
     for each in blocker, replace(blocker, reason="capacity", path=("llm",)):  # the second is from a node of 0.9.0
-        text, _ = describe_blockers(replace(result, blockers=(each,)), result.claim, [])
-        assert text.startswith("('llm', '1') is held by")
-        assert NESTING_RULE in text
+        cause = describe_blockers(replace(result, blockers=(each,)), result.claim, [])
+        assert cause.text.startswith("('llm', '1') is held by")
+        assert NESTING_RULE in cause.text
+        assert cause.is_nested
 
 
 @both_ways
@@ -73,6 +76,27 @@ def test_a_denial_names_the_parent_or_child(client, held, wanted, kind):
     with client.acquire(held, 600, holder="other"), pytest.raises(lessor.AcquireTimeout) as raised:
         decorate(lambda: None)()
     assert f"{held!r} is held by 'other'" in str(raised.value)
+    assert is_caused_by_nesting(raised.value)
+
+
+@pytest.mark.parametrize("held", [PARENT, CHILD])
+def test_a_timeout_in_the_queue_records_whether_nesting_caused_it(client, held):
+    client.acquire(held, 600, holder="other")
+    for timeout in escalating_timeouts(0.6):
+        with pytest.raises(lessor.AcquireTimeout) as raised:
+            client.acquire(CHILD, timeout=timeout)
+        if "held by 'other'" in str(raised.value):  # the client has had time to look up the blocker
+            break
+    assert "held by 'other'" in str(raised.value)
+    assert is_caused_by_nesting(raised.value) == (held == PARENT)
+
+
+def test_an_error_that_only_quotes_the_rule_causes_no_warning(client, caplog, monkeypatch):
+    monkeypatch.setattr(client, "_claim", Mock(side_effect=lessor.AcquireTimeout(f"broken because {NESTING_RULE}")))
+    with client.try_lock(PARENT) as lease:
+        assert lease is None
+    assert client.singleton(PARENT)(lambda: 1)() is lessor.SKIPPED
+    assert NESTING_RULE not in caplog.text
 
 
 def test_lookups_are_limited_and_may_fail(client, monkeypatch):

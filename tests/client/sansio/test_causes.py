@@ -102,12 +102,12 @@ CLAIM = Claim("default", (Resource(("x",)),), "me", b"", 0, 0, detached=False)
 def test_a_block_is_told_from_a_holder(cause, word):
     tombstone = Tombstone(1, "h1:7", 1, 0, 0, 9, "", cause)
     blockers = (Blocker(0, 3, "hidden"), Blocker(0, 3, "lock_delay", ("x",), tombstones=(tombstone,)))
-    text, is_block = describe_blockers(Blockers(None, blockers, complete=True), CLAIM, [])
-    assert is_block
-    assert word in text
+    found = describe_blockers(Blockers(None, blockers, complete=True), CLAIM, [])
+    assert found.is_block
+    assert word in found.text
 
 
 def test_a_full_semaphore_is_blamed_on_its_limit_and_not_on_one_holder():
     blockers = (Blocker(0, 3, "capacity", ("gpus",), limit=4, units=3),)
-    text, is_block = describe_blockers(Blockers(None, blockers, complete=True), CLAIM, [])
-    assert (text, is_block) == ("the semaphore 'gpus' has 3 of its 4 units in use", False)
+    found = describe_blockers(Blockers(None, blockers, complete=True), CLAIM, [])
+    assert (found.text, found.is_block) == ("the semaphore 'gpus' has 3 of its 4 units in use", False)

@@ -9,10 +9,11 @@ from lessor.client.sansio.records import LeaseRecord, LeaseTerms
 from lessor.client.sansio.resume import LeaseResumer
 from lessor.client.states import LeaseState, Loss
 from lessor.client.ticket import Ticket
+from lessor.core.wire import causes
 from lessor.core.wire.commands import FOREVER, Break, Claim, PathIsFree, PutRegister, Release, TokenHeld, Transact
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import FREE_REASON, Declined, Details, Released, Transacted
+from lessor.core.wire.results import Declined, Details, Released, Transacted
 
 from ...support.fake_service import FakeClient, Outcome, World
 
@@ -365,7 +366,7 @@ def test_an_observer_is_notified_when_the_name_is_free() -> None:
     world.run(1_000)
     assert not request.done
     world.finish(holder.release(lease), request)
-    assert request.value.reason == FREE_REASON
+    assert request.value.cause == causes.FREE
 
 
 def test_an_observer_learns_of_a_free_moment_despite_a_lost_push() -> None:  # no lost wake-up
@@ -380,7 +381,7 @@ def test_an_observer_learns_of_a_free_moment_despite_a_lost_push() -> None:  # n
     world.run(200)
     world.heal()
     world.finish(request, within_ms=5_000)
-    assert request.value.reason == FREE_REASON
+    assert request.value.cause == causes.FREE
     assert next_one.held_leases()
 
 
@@ -398,7 +399,7 @@ def test_an_observer_survives_a_new_leader_and_the_end_of_its_session() -> None:
     world.run(1_000)
     assert not request.done
     world.finish(holder.release(lease), request)
-    assert request.value.reason == FREE_REASON
+    assert request.value.cause == causes.FREE
 
 
 @pytest.mark.parametrize("abandon", [True, False])
