@@ -179,6 +179,7 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
             if watch.update(leader, query_status([request.endpoint], POLL_TIMEOUT_S).nodes[0].response):
                 deadline = time.monotonic() + options.request_timeout
             watch_at = time.monotonic() + WATCH_INTERVAL_S
+        # The leader reports its progress only as text, so there is no code to compare.
         if watch.activity and "catching up" in message:  # anything else needs the operator's attention more
             message = f"node {request.node} {watch.activity}"
         if now >= deadline:

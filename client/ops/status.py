@@ -1,5 +1,6 @@
 """Queries nodes directly and in parallel. Each response is that node's own view and does not go through consensus."""
 
+import enum
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -60,6 +61,16 @@ CLOSED_CAUSES = "a load balancer that finds no leader, a node that is out of fil
 CLOSED_REMEDY = "try the nodes' own addresses, check their logs, or correct --endpoints"
 
 
+class Failure(enum.Enum):
+    """The reasons for a missing response that call for a remedy of their own."""
+
+    UNREACHABLE = enum.auto()
+    CLOSED = enum.auto()
+    TIMED_OUT = enum.auto()
+    SERVICE_KEY_MISSING = enum.auto()
+    """The client's key file does not list the node's service key."""
+
+
 @frozen
 class NodeStatus:
     """The response from one endpoint, or the reason there is none.
@@ -76,6 +87,13 @@ class NodeStatus:
     """Whether the node refused the client's key, or requires a key and the client has none."""
     rejection: str = ""
     """The node's reason for rejecting the request, if it did."""
+    failure: Failure | None = None
+    """What `error` describes, if it is one of the known failures."""
+
+    def __setstate__(self, state: list[object]) -> None:
+        """Also load the pickles of earlier releases, which lack `failure`."""
+        for name, item in zip(self.__match_args__, [*state, None], strict=False):
+            object.__setattr__(self, name, item)
 
     @property
     def is_indirect(self) -> bool:
@@ -156,7 +174,7 @@ class ClusterStatus:
         refusals = [node.error for node in self.nodes if node.key_refused]
         if refusals and not self.responses:  # the nodes are running, so advice to start them would mislead
             return (ConditionKind.NO_RESPONSE.create(0, "no node accepts this client", refusals[0]),)
-        closed = [node.endpoint for node in self.nodes if node.error == CLOSED_ERROR]
+        closed = [node.endpoint for node in self.nodes if node.failure is Failure.CLOSED]
         if closed and not self.responses:
             cause = f"no node is responding: {closed[0]} closed the connection, so it may be {CLOSED_CAUSES}"
             return (ConditionKind.NO_RESPONSE.create(0, cause, CLOSED_REMEDY),)
@@ -266,7 +284,9 @@ class _Query:
         self.begin(request)
 
     def result(self, timeout: float) -> NodeStatus:
-        return self.status or NodeStatus(self.endpoint, None, f"no response in {timeout:g} s")
+        return self.status or NodeStatus(
+            self.endpoint, None, f"no response in {timeout:g} s", failure=Failure.TIMED_OUT
+        )
 
     def close(self) -> None:
         sockets.close_monitor(self.dealer, self.monitor)
@@ -300,11 +320,12 @@ class _Query:
         handshakes = self.dealer.handshakes
         assert handshakes is not None
         if self.status is None and handshakes.refusal:
-            self.status = NodeStatus(self.endpoint, None, handshakes.refusal, key_refused=True)
+            failure = Failure.SERVICE_KEY_MISSING if handshakes.lacks_service_key else None
+            self.status = NodeStatus(self.endpoint, None, handshakes.refusal, key_refused=True, failure=failure)
         if self.status is None and self._closed and self.dealer.all_tried:
-            self.status = NodeStatus(self.endpoint, None, UNREACHABLE_ERROR)
+            self.status = NodeStatus(self.endpoint, None, UNREACHABLE_ERROR, failure=Failure.UNREACHABLE)
         elif self.status is None and self._disconnected and not handshakes.is_diagnosing:
-            self.status = NodeStatus(self.endpoint, None, CLOSED_ERROR)
+            self.status = NodeStatus(self.endpoint, None, CLOSED_ERROR, failure=Failure.CLOSED)
 
 
 def _query(endpoints: list[str], request: _Request, timeout: float, key: KeyFile = None) -> list[NodeStatus]:

@@ -15,7 +15,7 @@ from lessor.cli.commands.status import explain_unhealthy
 from lessor.client.ops.doctor import consensus
 from lessor.client.ops.doctor.findings import run_checks
 from lessor.client.ops.doctor.model import GOOD, Finding, ProbeResult
-from lessor.client.ops.status import CLOSED_ERROR, UNREACHABLE_ERROR, ClusterStatus, NodeStatus, query_status
+from lessor.client.ops.status import CLOSED_ERROR, UNREACHABLE_ERROR, ClusterStatus, Failure, NodeStatus, query_status
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.diagnostics.conditions import FAULT, WARNING
@@ -59,10 +59,22 @@ def status(node: int, *, unseen: Sequence[int] = (), closed: Sequence[int] = (),
     return dataclasses.replace(healthy, **fields)
 
 
+FAILURES = {
+    UNREACHABLE_ERROR: Failure.UNREACHABLE,
+    CLOSED_ERROR: Failure.CLOSED,
+    "no response in 2 s": Failure.TIMED_OUT,
+    "tcp://h3:7411 has a different service key": Failure.SERVICE_KEY_MISSING,
+}
+
+
+def failed(endpoint: str, error: str) -> NodeStatus:
+    return NodeStatus(endpoint, None, error, failure=FAILURES.get(error))
+
+
 def probe(*responses: StatusResponse | str, **changes: Any) -> ProbeResult:
     """Return a probe result with these responses or errors from h1, h2, ..., received instantly at one hour."""
     nodes = tuple(
-        NodeStatus(endpoint, None, response)
+        failed(endpoint, response)
         if isinstance(response, str)
         else NodeStatus(endpoint, response, "", 3_600 * SECOND_NS, 3_600 * SECOND_NS)
         for endpoint, response in zip(ENDPOINTS.values(), responses, strict=False)
@@ -88,7 +100,7 @@ def expect_problem(result: ProbeResult, level: str, check: str, *fragments: str)
 
 def test_an_address_that_only_a_removed_node_lists_is_not_reported() -> None:
     healthy = probe(status(1), status(2), status(3))
-    former = NodeStatus("tcp://h5:7411", None, UNREACHABLE_ERROR)
+    former = failed("tcp://h5:7411", UNREACHABLE_ERROR)
     assert not problems(dataclasses.replace(healthy, nodes=(*healthy.nodes, former)))
 
 
@@ -144,7 +156,7 @@ def test_node_that_has_just_exited_may_still_count_as_seen() -> None:
 
 def test_non_member_endpoint_is_a_fault_if_all_members_respond() -> None:
     healthy = probe(status(1), status(2), status(3))
-    wrong = NodeStatus("tcp://h9:7411", None, UNREACHABLE_ERROR)
+    wrong = failed("tcp://h9:7411", UNREACHABLE_ERROR)
     result = dataclasses.replace(healthy, user_endpoints=(ENDPOINTS[1], wrong.endpoint), nodes=(*healthy.nodes, wrong))
     expect_problem(result, FAULT, "endpoints", "no member of this cluster has this address", ENDPOINTS[3])
 
@@ -166,7 +178,7 @@ def test_another_program_at_an_endpoint_is_reported() -> None:
 
 
 def test_a_feed_port_is_not_mistaken_for_another_program() -> None:
-    healthy, feed = probe(status(1), status(2), status(3)), NodeStatus("tcp://h1:7415", None, CLOSED_ERROR)
+    healthy, feed = probe(status(1), status(2), status(3)), failed("tcp://h1:7415", CLOSED_ERROR)
     alone = ProbeResult((feed.endpoint,), (feed,))
     expect_problem(alone, FAULT, "endpoints", "not a client port", "event feed, use port 7411")
     result = dataclasses.replace(healthy, user_endpoints=(feed.endpoint,), nodes=(*healthy.nodes, feed))

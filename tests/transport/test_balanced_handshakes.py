@@ -34,6 +34,20 @@ def test_only_consistent_failures_blame_the_service_key(monkeypatch, greetings, 
     assert bool(tracker.refusal) == is_refused
 
 
+@pytest.mark.parametrize("source", [Path("issues/app.key"), "LESSOR_KEY", "LESSOR_SECRET"])
+def test_only_a_key_file_can_lack_the_service_key(monkeypatch, source):
+    monkeypatch.setattr(handshakes, "probe_mechanism", lambda *_: "CURVE")
+    monkeypatch.setattr(handshakes, "native", SimpleNamespace(start_thread=lambda run, _: run()))
+    monkeypatch.setattr(handshakes, "PROBE_INTERVAL_S", 0)
+    tracker = handshakes.HandshakeTracker("tcp://balancer:7411", Credentials("app", source, SECRET, (NEW,)))
+    for _ in range(handshakes.WRONG_KEY_PROBES):
+        tracker.on_event(zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL, 0)
+    assert tracker.refusal
+    assert tracker.lacks_service_key == isinstance(source, Path)
+    tracker.on_event(zmq.EVENT_HANDSHAKE_FAILED_AUTH, 0)
+    assert not tracker.lacks_service_key
+
+
 class RoundRobin:
     """Stands in for a balancer and for ZeroMQ's I/O thread. Every connection takes a turn, and no time passes."""
 

@@ -86,6 +86,8 @@ class HandshakeTracker:
     def __init__(self, endpoint: str, credentials: Credentials | None, *, may_be_balanced: bool = False) -> None:
         self.refusal = ""
         """Why the peer is refusing the connection, if known."""
+        self.lacks_service_key = False
+        """Whether the cause of `refusal` is that the client's key file does not list the peer's service key."""
         self.is_diagnosing = False
         """Whether the cause of a failed handshake is still being determined."""
         self._endpoint = endpoint
@@ -101,20 +103,24 @@ class HandshakeTracker:
         """Handle a monitor event."""
         match event:
             case zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CLOSED:  # CLOSED means that nothing is listening
-                self.refusal, self.is_diagnosing, self._failures = "", False, 0
-                self._greetings = 0
+                self._set_refusal("")
+                self.is_diagnosing, self._failures, self._greetings = False, 0, 0
             case zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL if detail == MECHANISM_MISMATCH:
                 if self._credentials is None and not self.refusal and self._can_probe:
                     self._start_probe()
-                self.refusal = self._describe_mismatch()
+                self._set_refusal(self._describe_mismatch())
             case zmq.EVENT_HANDSHAKE_FAILED_AUTH if self._credentials is not None:
-                self.refusal = _describe_rejection(self._endpoint, self._credentials)
+                self._set_refusal(_describe_rejection(self._endpoint, self._credentials))
             case zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL if self._can_probe:
                 self._failures += 1
                 if self._failures < self._failures_to_probe:
                     self.is_diagnosing = True  # the next node or the next service key may work
                 elif time.monotonic() - self._probed_at >= PROBE_INTERVAL_S:
                     self._start_probe()
+
+    def _set_refusal(self, text: str, *, lacks_service_key: bool = False) -> None:
+        self.lacks_service_key = lacks_service_key  # first, because another thread reads it once it sees the refusal
+        self.refusal = text
 
     @property
     def _can_probe(self) -> bool:
@@ -132,12 +138,13 @@ class HandshakeTracker:
         mechanism = probe_mechanism(host.strip("[]"), int(port), self._credentials is not None)
         self._greetings = self._greetings + 1 if mechanism == "CURVE" and self._failures else 0
         if mechanism == ("NULL" if self._credentials else "CURVE"):
-            self.refusal = self._describe_mismatch()
+            self._set_refusal(self._describe_mismatch())
         elif self._greetings and self._credentials is not None:
             if self._greetings < WRONG_KEY_PROBES:
                 self._is_probing = False  # the next failure starts another probe at once
                 return
-            self.refusal = _describe_other_service(self._endpoint, self._credentials)
+            is_file = isinstance(self._credentials.source, Path)
+            self._set_refusal(_describe_other_service(self._endpoint, self._credentials), lacks_service_key=is_file)
         self._probed_at = time.monotonic()
         self.is_diagnosing = self._is_probing = False
 

@@ -8,7 +8,7 @@ from ....core.endpoints import is_valid, parse
 from ....core.listening import is_loopback
 from ....transport.resolver import parse_host
 from ..formatting import pluralize
-from ..status import CLOSED_CAUSES, CLOSED_ERROR, CLOSED_REMEDY, UNREACHABLE_ERROR, ClusterStatus, NodeStatus
+from ..status import CLOSED_CAUSES, CLOSED_REMEDY, ClusterStatus, Failure, NodeStatus
 from .model import GOOD, SECURITY, Finding, ProbedCluster, format_nodes
 
 
@@ -48,14 +48,14 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
         cause = f"{node.error}, and no member of this cluster has this address"
         responding = ", ".join(dict.fromkeys(other.endpoint for other in cluster.nodes))
         remedy = f"correct or remove the endpoint; all members are responding at {responding}"
-    elif "a different service key" in node.error and "issue" not in node.error:  # an issued key has no such line
+    elif node.failure is Failure.SERVICE_KEY_MISSING:
         cause, remedy = node.error, "add the new `service` line to that file, or check that this is the client port"
     elif node.key_refused:
         cause, remedy = node.error, "use a key that the node accepts, or correct the endpoint"
     elif peers := cluster.peers_in_contact(node_id):
         cause = f"{node.error}, although {format_nodes(peers)} recently heard from it"
         remedy = f"allow connections from this machine to port {parse(endpoint)[1]}"
-        if node.error == UNREACHABLE_ERROR:
+        if node.failure is Failure.UNREACHABLE:
             remedy = f"restart the node if it has just exited; otherwise, {remedy}"
     else:
         cause, remedy = _explain_error(node)
@@ -67,12 +67,12 @@ def _explain_error(node: NodeStatus) -> tuple[str, str]:
     """Return a cause and a remedy for an endpoint about which nothing is known but its error."""
     port = parse(node.endpoint)[1]
     otherwise = f"open port {port} to this machine, or correct the endpoint"
-    if node.error == UNREACHABLE_ERROR:
+    if node.failure is Failure.UNREACHABLE:
         return "connection refused or host unreachable", f"start the node, {otherwise}"
-    if node.error.startswith("no response"):
+    if node.failure is Failure.TIMED_OUT:
         cause = f"{node.error}, so the node is hung, a firewall is dropping packets, or this is not a client port"
         return cause, f"check the node's log, {otherwise}"
-    if node.error == CLOSED_ERROR:
+    if node.failure is Failure.CLOSED:
         remedy = f"{CLOSED_REMEDY}; only if it is a node's event feed, use port {port - int(Role.FEED)}"
         return f"{node.error}, so this may be {CLOSED_CAUSES}", remedy
     return node.error, "correct the endpoint: another program is listening there"
@@ -102,7 +102,7 @@ def _diagnose_member(cluster: ProbedCluster, node: NodeStatus) -> Finding:
     else:
         text = f"node {node_id} is not responding at {address}, and no peer has heard from it"
         remedy = "start it, or check its log and the network"
-        if node.error != UNREACHABLE_ERROR:  # its process may still be running
+        if node.failure is not Failure.UNREACHABLE:  # its process may still be running
             text = f"{text}: {node.error}"
             remedy = "check its host, its log and the network, and restart it if it is hung"
     return Finding(FAULT, "endpoints", text, remedy, node_id, node.endpoint)

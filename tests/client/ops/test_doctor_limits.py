@@ -7,7 +7,7 @@ import pytest
 
 from lessor import NotAllowed, Unavailable
 from lessor.client.ops.doctor import probe as probing
-from lessor.client.ops.status import UNREACHABLE_ERROR, NodeStatus
+from lessor.client.ops.status import UNREACHABLE_ERROR, Failure, NodeStatus
 from lessor.core.diagnostics.conditions import WARNING
 
 from ...cli.test_doctor import ENDPOINTS, expect_problem, probe, problems, status
@@ -31,7 +31,7 @@ def test_a_key_that_may_not_list_the_names_is_no_problem(node, monkeypatch):
 
 def test_followers_hidden_by_a_load_balancer_are_only_a_warning():
     balancer, healthy = "tcp://balancer:7411", probe(status(1))
-    hidden = [NodeStatus(ENDPOINTS[number], None, UNREACHABLE_ERROR) for number in (2, 3)]
+    hidden = [NodeStatus(ENDPOINTS[number], None, UNREACHABLE_ERROR, failure=Failure.UNREACHABLE) for number in (2, 3)]
     nodes = (replace(healthy.nodes[0], endpoint=balancer), *hidden)
     found = problems(replace(healthy, user_endpoints=(balancer,), nodes=nodes, feeds=(balancer,)))
     assert [(finding.level, finding.check) for finding in found] == [(WARNING, "endpoints")] * 2

@@ -1,5 +1,6 @@
 """`query_status` against healthy nodes, unreachable nodes and servers that are not lessor."""
 
+import pickle
 import socket
 import threading
 from collections.abc import Iterator
@@ -11,7 +12,7 @@ import pytest
 import zmq
 
 import lessor
-from lessor.client.ops.status import ClusterStatus, NodeStatus, dial_node, query_status
+from lessor.client.ops.status import ClusterStatus, Failure, NodeStatus, dial_node, query_status
 from lessor.client.sansio.cluster import UNKNOWN_KIND
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.wire.requests import Rejected, StatusResponse
@@ -60,7 +61,14 @@ def test_a_node_reports_its_status() -> None:
 
 def test_an_unreachable_node_is_reported_before_the_timeout() -> None:
     found = query_status(["tcp://127.0.0.1:9"], timeout=60)
-    assert found.nodes == (NodeStatus("tcp://127.0.0.1:9", None, "cannot be reached"),)
+    assert found.nodes == (NodeStatus("tcp://127.0.0.1:9", None, "cannot be reached", failure=Failure.UNREACHABLE),)
+
+
+def test_a_status_that_an_earlier_release_pickled_still_loads() -> None:
+    pickled = b"ccopyreg\n__newobj__\n(clessor.client.ops.status\nNodeStatus\ntR(Va\nNVdown\nI0\nI0\nI00\nV\nlb."
+    assert pickle.loads(pickled) == NodeStatus("a", None, "down")
+    current = NodeStatus("a", None, "down", failure=Failure.CLOSED)
+    assert pickle.loads(pickle.dumps(current)) == current
 
 
 @pytest.mark.slow
@@ -69,7 +77,9 @@ def test_an_unresponsive_node_costs_one_timeout_and_hides_no_other_node() -> Non
         endpoint = f"tcp://127.0.0.1:{unresponsive.getsockname()[1]}"
         for timeout in escalating_timeouts(0.3):
             found = query_status([endpoint, node.endpoints], timeout)
-            assert found.nodes[0] == NodeStatus(endpoint, None, f"no response in {timeout:g} s")
+            assert found.nodes[0] == NodeStatus(
+                endpoint, None, f"no response in {timeout:g} s", failure=Failure.TIMED_OUT
+            )
             if found.responses:
                 return
     raise AssertionError("the other is hidden")
