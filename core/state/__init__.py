@@ -24,7 +24,7 @@ Each layer imports only those below it, and `make check` enforces that. A packag
 - `history/` remembers past events, holds and waits.
 - `quotas/` counts the room that the records take.
 - `records.py` defines what is stored.
-- `containers/` has data structures that know nothing about leases.
+- `containers/` has plain data structures, such as the heap of deadlines.
 
 The path of a free lock
 -----------------------
@@ -38,8 +38,8 @@ The path of a free lock
 2. `tables/sessions.py` authenticates the command. If it is a retry, the cached result is returned, and nothing runs.
 3. `commands/access.py` checks the rights of a restricted access key, and `commands/space.py` checks that there is room.
 4. `commands/claims.py` checks the quotas, and then whether a mark, a holder or an earlier waiter blocks the name.
-5. If nothing does, `waiters/granter.py` assigns the next fencing token, and schedules the expiry. Otherwise, the claim
-   is denied or queued, depending on whether it may wait. `waiters/__init__.py` follows a queued claim from there.
+5. If nothing does, `waiters/granter.py` assigns the next fencing token, and `tables/claims.py` starts the TTL.
+   Otherwise, the claim is queued if it may wait, and denied if not. `waiters/__init__.py` follows a queued claim.
 6. The result is cached in the session. `apply` returns it in an `Outcome`, with the entry's notices and events. The
    learner sends those, and saves the changed records later.
 7. A renewal moves the deadline. A release or an expiry goes to `commands/endings.py`, which frees the name. An expiry

@@ -1,6 +1,8 @@
 """What each command does: it checks the request, changes the tables, and has `waiters/` serve whoever is next.
 
-A new command gets a handler here, and a row in the table of handlers in `StateMachine`.
+A new command gets a handler here, and a row in the table of handlers in `StateMachine`. There are two exceptions. A
+command that changes one table and wakes nobody, such as writing a register, is a method of that table. One that only
+calls several parts in turn, such as a release, is a method of `StateMachine`.
 
 - Before a command runs, `access.py` checks the rights of a restricted access key, and `space.py` checks that there is
   room. `access.py` also has the commands that change those rights.

@@ -1,4 +1,4 @@
-"""Data structures, and ways to split long work, that know nothing about leases.
+"""Data structures, and ways to split long work, that never see a record.
 
 No operation on them may stall a node (P10).
 

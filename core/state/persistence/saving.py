@@ -25,6 +25,12 @@ def take_changes(state: Components, count: int) -> dict[str, list[int]]:
     return changes
 
 
+def put_back_changes(state: Components, changes: dict[str, list[int]]) -> None:
+    """Undo `take_changes`, because those records were not written after all."""
+    for name, numbers in changes.items():
+        state.saved_tables[name].changed.update(dict.fromkeys(numbers))
+
+
 def clear_changes(state: Components) -> None:
     """Mark all records as clean."""
     state.claims.renewals.orphans.clear()

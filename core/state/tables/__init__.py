@@ -1,6 +1,6 @@
 """The records of each kind, with their indexes. A table stores and finds, but never serves or wakes a waiter.
 
-Each table lists in `changed` the records that the next save must write, and only the table adds to that list. To change
+Each table lists in `changed` the records that the next save must write, and only the table marks a change. To change
 a stored claim, call a method of `Claims`. `table.py` does this bookkeeping for the simple kinds of record, and
 `paging.py` bounds a page of any table.
 
@@ -14,4 +14,5 @@ a stored claim, call a method of `Claims`. `table.py` does this bookkeeping for 
 - `marks/` has the marks of `once`, jobs and rate limits.
 - `tombstones.py` has the leases that expired or were broken.
 - `namespaces.py`, `pins.py` and `registers.py` each have one more kind of record, with its simple commands.
+  The table of semaphores is in `commands/semaphores.py`, because changing one can serve waiters.
 """
