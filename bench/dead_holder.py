@@ -127,15 +127,23 @@ def compare_kills(endpoints: list[str], folder: Path, rounds: int) -> None:
         print(f"| {name} |", *[f"{pick(delays_ms):.0f} ms |" for pick in (statistics.median, min, max)])
 
 
+def wait_for_sessions(directory: Path, clients: int) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while len(list(directory.glob("*.session"))) != clients:
+        if time.monotonic() >= deadline:
+            raise RuntimeError("not every client uses the session directory")
+        time.sleep(0.05)
+
+
 def measure_idle(endpoints: list[str], clients: int, seconds: float, *, has_directory: bool) -> float:
     """Return the share of one core that all clients use together."""
     with TemporaryDirectory() as directory, ExitStack() as stack:
         session_dir = directory if has_directory else ""
         locks = [partial(lessor_lock, endpoints, uuid4().hex, session_dir) for _ in range(clients)]
         pids = [stack.enter_context(run_holder(lock)).pid for lock in locks]
+        if has_directory:
+            wait_for_sessions(Path(directory), clients)
         time.sleep(SETTLE_S)
-        if has_directory and len(list(Path(directory).glob("*.session"))) != clients:
-            raise RuntimeError("not every client uses the session directory")
         start, before = time.monotonic(), sum(map(cpu_s, pids))
         time.sleep(seconds)
         return (sum(map(cpu_s, pids)) - before) / (time.monotonic() - start)

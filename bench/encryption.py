@@ -16,13 +16,17 @@ import sys
 from typing import Any
 
 VARIANTS = {"plain": (), "encrypted": ("--secure",)}
+ATTEMPTS = 10
 
 
 def measure(workers: str, seconds: float, *options: str) -> list[dict[str, Any]]:
-    """Run the load once, and return one result per worker count."""
+    """Run the load, and return one result per worker count. Repeat it if a run was stalled throughout."""
     command = [sys.executable, "-m", "lessor", "bench", "--json", "--workers", workers, "--seconds", f"{seconds}s"]
-    report = json.loads(subprocess.run([*command, *options], check=True, stdout=subprocess.PIPE).stdout)
-    return list(report["runs"])
+    for _ in range(ATTEMPTS):
+        runs = json.loads(subprocess.run([*command, *options], check=True, stdout=subprocess.PIPE).stdout)["runs"]
+        if all(run["pairs_per_s"] and any(run["cpu"].values()) for run in runs):
+            return list(runs)
+    raise SystemExit(f"{ATTEMPTS} attempts have measured nothing; raise --seconds")
 
 
 def median(runs: list[dict[str, Any]], name: str) -> float:
@@ -40,7 +44,7 @@ def main() -> None:
     for number in range(options.rounds):
         for variant in list(VARIANTS)[:: 1 if number % 2 else -1]:
             for run in measure(options.workers, options.seconds, *VARIANTS[variant]):
-                run["cpu_ms"] = 1000 * sum(run["cpu"].values()) / max(run["pairs_per_s"], 1)
+                run["cpu_ms"] = 1000 * sum(run["cpu"].values()) / run["pairs_per_s"]
                 results.setdefault((run["workers"], variant), []).append(run)
     print(f"{'WORKERS':>7}  {'':9}  {'PAIRS/S':>7}  {'P50 ms':>6}  {'P99 ms':>6}  {'CPU ms a pair':>13}")
     for (workers, variant), runs in sorted(results.items(), key=lambda item: (item[0][0], item[0][1] == "encrypted")):

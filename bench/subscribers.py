@@ -19,13 +19,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from typing import NamedTuple
+from uuid import uuid4
 
 import zmq
 
-import lessor
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
 from lessor.testing.local_cluster import LocalCluster
@@ -33,39 +32,51 @@ from lessor.transport import sockets
 from lessor.transport.subscriptions import Subscriptions
 
 from .processes import cpu_s
+from .workers import TIMEOUT_S, Workers, run_workers
 
 SAMPLE_S = 0.5
 SETTLE_S = 0.1
-"""Time for the node to notice that subscribers have connected or left."""
-
-CONNECT_TIMEOUT_S = 30
+"""Time for the node to notice that subscribers have left, and for the load to become steady."""
 
 
 def subscribe(endpoint: str, subscribers: int) -> None:
-    """On each line of stdin, alternately connect, or drain and disconnect. Print the number of events received."""
+    """On each line of stdin, alternately connect, or drain and disconnect. Print the number of events received.
+
+    Each second line names a lease whose grant marks the end of the measurement.
+    """
     context = sockets.make_context()
     for _ in sys.stdin:
         feeds = [sockets.make_subscriber(context) for _ in range(subscribers)]
         for feed in feeds:
             feed.setsockopt(zmq.RCVHWM, 0)  # buffer without limit
         connections = [Subscriptions(feed, (endpoint,)) for feed in feeds]
-        assert all(connection.wait_connected(CONNECT_TIMEOUT_S * 1000) for connection in connections), (
-            "cannot reach the feed"
-        )
+        # A connection is not enough, because the node may not have seen its subscription yet.
+        assert all(feed.poll(TIMEOUT_S * 1000) for feed in feeds), "cannot reach the feed"
         print(0, flush=True)
-        sys.stdin.readline()
-        count = sum(len(sockets.receive(feed, sys.maxsize)) for feed in feeds)
+        marker = sys.stdin.readline().strip().encode()
+        count = sum(count_events_before(feed, marker) for feed in feeds)
         for socket in (*connections, *feeds):
             socket.close()
         print(count, flush=True)
     sockets.terminate_context(context)
 
 
+def count_events_before(feed: sockets.Socket, marker: bytes) -> int:
+    """Read a feed up to the first event that contains `marker`."""
+    count = 0
+    while feed.poll(TIMEOUT_S * 1000):
+        for frames in sockets.receive(feed):
+            if marker in frames[-1]:
+                return count
+            count += 1
+    raise TimeoutError("a subscriber has missed the end of the measurement")
+
+
 @contextmanager
-def run_subscribers(endpoint: str, subscribers: int) -> Iterator[Callable[[], int]]:
+def run_subscribers(endpoint: str, subscribers: int) -> Iterator[Callable[[str], int]]:
     """Run the subscribers in another process. Yield a function that alternately connects and disconnects them.
 
-    It returns the number of events that they received.
+    It passes a line to `subscribe`, and returns the number of events that they received.
     """
     command = [sys.executable, "-m", __spec__.name, "--feed", endpoint, "--subscribers", str(subscribers)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
@@ -73,8 +84,8 @@ def run_subscribers(endpoint: str, subscribers: int) -> Iterator[Callable[[], in
         assert process.stdout is not None
         commands, responses = process.stdin, process.stdout
 
-        def toggle() -> int:
-            print(file=commands, flush=True)
+        def toggle(line: str) -> int:
+            print(line, file=commands, flush=True)
             return int(responses.readline())
 
         try:
@@ -94,41 +105,17 @@ class Sample(NamedTuple):
     """CPU time of all nodes and the client per pair."""
 
 
-class Load:
-    """Threads of one client that acquire and release a lease each, as fast as they can."""
+def take_sample(cluster: LocalCluster, leader: int, load: Workers) -> Sample:
+    """Measure the next half second, or longer if the machine stalls."""
 
-    def __init__(self, cluster: LocalCluster, leader: int, threads: int) -> None:
-        self._leader = cluster.pid(leader)
-        self._others = ["self", *[cluster.pid(node) for node in cluster.nodes if node != leader]]
-        self._client = lessor.connect(cluster.endpoints, request_timeout=60)
-        self._pairs = [0] * threads
-        self._stopping = False
-        self._pool = ThreadPoolExecutor(threads)
-        self._futures = [self._pool.submit(self._run_worker, number) for number in range(threads)]
+    def read_counters() -> tuple[float, ...]:
+        return time.perf_counter(), load.pairs, cpu_s(cluster.pid(leader)), sum(map(cpu_s, others))
 
-    def measure(self) -> Sample:
-        """Measure the next half second."""
-        before = self._read_counters()
-        time.sleep(SAMPLE_S)
-        elapsed, pairs, leader, others = (now - then for now, then in zip(self._read_counters(), before, strict=True))
-        assert pairs, "no lease was granted for half a second"
-        return Sample(int(pairs), pairs / elapsed, leader / pairs * 1e6, (leader + others) / pairs * 1e6)
-
-    def _read_counters(self) -> tuple[float, ...]:
-        return time.perf_counter(), sum(self._pairs), cpu_s(self._leader), sum(map(cpu_s, self._others))
-
-    def _run_worker(self, number: int) -> None:
-        while not self._stopping:
-            self._client.acquire(f"name {number}", ttl=60).release()
-            self._pairs[number] += 1
-
-    def close(self) -> None:
-        """Stop the threads, and re-raise any error from them."""
-        self._stopping = True
-        for future in self._futures:
-            future.result()
-        self._pool.shutdown()
-        self._client.close()
+    others = ["self", *[cluster.pid(node) for node in cluster.nodes if node != leader]]
+    before = read_counters()
+    load.run_for(SAMPLE_S)
+    elapsed, pairs, leader_s, others_s = (now - then for now, then in zip(read_counters(), before, strict=True))
+    return Sample(int(pairs), pairs / elapsed, leader_s / pairs * 1e6, (leader_s + others_s) / pairs * 1e6)
 
 
 def measure(subscribers: int, threads: int, turns: int) -> None:
@@ -139,17 +126,19 @@ def measure(subscribers: int, threads: int, turns: int) -> None:
         cluster.start()
         leader = cluster.wait_for_leader()
         feed = for_role(cluster.endpoint_of[leader], Role.FEED)
-        with run_subscribers(feed, subscribers) as toggle, closing(Load(cluster, leader, threads)) as load:
-            load.measure()  # the first pairs are slower
+        with run_subscribers(feed, subscribers) as toggle, run_workers(cluster.endpoints, threads) as load:
+            load.run_for(SAMPLE_S)  # the first pairs are slower
             for turn in range(turns):
                 for subscribed in (turn % 2 == 0, turn % 2 == 1):
                     if subscribed:
-                        toggle()
+                        toggle("")
+                        load.wait_for_each()  # the subscribers may have missed the pairs that were under way
                     time.sleep(SETTLE_S)
-                    sample = load.measure()
+                    sample = take_sample(cluster, leader, load)
                     (busy if subscribed else quiet).append(sample)
                     if subscribed:
-                        count = toggle()
+                        load.client.acquire(marker := uuid4().hex, ttl=TIMEOUT_S).release()
+                        count = toggle(marker)
                         assert count >= sample.pairs * subscribers, f"only {count} events have arrived"
     for label, runs in (("no subscriber", quiet), (f"{subscribers} subscribers", busy)):
         _, pairs_per_s, leader_us, all_us = (statistics.median(values) for values in zip(*runs, strict=True))

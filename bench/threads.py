@@ -9,18 +9,15 @@ a tight loop. With --workers 0 the cluster is idle, and the program prints CPU u
 import argparse
 import json
 import tempfile
-import threading
 import time
 from collections import Counter
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
-import lessor
 from lessor.testing.local_cluster import LocalCluster
 
 from .processes import cpu_s
+from .workers import run_workers
 
 NODES = 3
 WARM_UP_S = 2.0
@@ -40,35 +37,15 @@ def cpu_by_thread(pid: int) -> dict[str, float]:
     return {"Python": cpu_s(pid) - zeromq_s, "ZeroMQ": zeromq_s}
 
 
-@contextmanager
-def run_workers(endpoints: str, workers: int) -> Iterator[list[int]]:
-    """Run workers that acquire and release leases. Yield a live list of their pair counts."""
-    pairs, stopping = [0] * workers, threading.Event()
-
-    def work(client: lessor.Client, number: int) -> None:
-        while not stopping.is_set():
-            client.acquire(f"name {number}", ttl=60).release()
-            pairs[number] += 1
-
-    with lessor.connect(endpoints, request_timeout=60) as client, ThreadPoolExecutor(workers or 1) as pool:
-        futures = [pool.submit(work, client, number) for number in range(workers)]
-        try:
-            yield pairs
-        finally:
-            stopping.set()
-            for future in futures:
-                future.result()
-
-
 def measure(cluster: LocalCluster, workers: int, seconds: float) -> Breakdown:
     """Measure the leader, an average follower and the client, in microseconds per pair (percent of a core if idle)."""
     leader = cluster.wait_for_leader()
-    with run_workers(cluster.endpoints, workers) as pairs:
+    with run_workers(cluster.endpoints, workers) as load:
         time.sleep(WARM_UP_S)
-        started, pairs_before, client_before = time.perf_counter(), sum(pairs), cpu_s()
+        started, pairs_before, client_before = time.perf_counter(), load.pairs, cpu_s()
         before = {node: cpu_by_thread(cluster.pid(node)) for node in cluster.nodes}
-        time.sleep(seconds)
-        elapsed, completed, client_s = time.perf_counter() - started, sum(pairs) - pairs_before, cpu_s() - client_before
+        load.run_for(seconds)
+        elapsed, completed, client_s = time.perf_counter() - started, load.pairs - pairs_before, cpu_s() - client_before
         after = {node: cpu_by_thread(cluster.pid(node)) for node in cluster.nodes}
     unit = completed / 1e6 if workers else elapsed / 100
     usage: dict[str, Counter[str]] = {"leader": Counter(), "follower": Counter()}

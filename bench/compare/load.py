@@ -33,12 +33,12 @@ class Worker(threading.Thread):
         self.granted_at: list[float] = []
 
     def run(self) -> None:
-        """Loop until `deadline`. The first pair opens connections and is not counted."""
+        """Loop until `deadline`, but at least once. An earlier pair opens the connections and is not counted."""
         run_pair, names, clock = self._run_pair, self._names, time.perf_counter
         run_pair(next(names))
         self.warmed_up.set()
         self._start_signal.wait()
-        while clock() < self.deadline:
+        while clock() < self.deadline or not (self.granted_at or self.failed):
             try:
                 run_pair(next(names))
                 self.granted_at.append(clock())
@@ -66,11 +66,14 @@ def run_workers(service: Service, names: list[str], seconds: float, *, numbered:
     start.set()
     for worker in workers:
         worker.join()
+    # If the machine has stalled throughout, the measurement lasts until its first pair.
+    deadline = max(deadline, min((worker.granted_at[0] for worker in workers if worker.granted_at), default=0))
     grants: dict[str, list[float]] = {name: [started, deadline] for name in names}
     for name, worker in zip(names, workers, strict=True):
-        grants[name] += [at for at in worker.granted_at if at < deadline]
+        grants[name] += [at for at in worker.granted_at if at <= deadline]
     return {
         "pairs": sum(len(times) - 2 for times in grants.values()),
+        "seconds": deadline - started,
         "failed": sum(worker.failed for worker in workers),
         "gap_s": max(later - earlier for times in grants.values() for earlier, later in pairwise(sorted(times))),
     }

@@ -80,7 +80,7 @@ def measure_pairs(server: Server, load: Load, seconds: float) -> tuple[float, fl
     if failed := sum(result["failed"] for result in results):
         print(f"{server.name}, {load}: {failed:g} requests failed", file=sys.stderr)
     pairs = sum(result["pairs"] for result in results)
-    return pairs / seconds, 1e6 * used_s / max(pairs, 1)
+    return sum(result["pairs"] / result["seconds"] for result in results), 1e6 * used_s / max(pairs, 1)
 
 
 def measure_kept(servers: list[Server], load: Load, rounds: int) -> Iterator[tuple[str, float, float]]:

@@ -43,7 +43,7 @@ def test_services_without_a_program_are_left_out_and_named(tmp_path: Path) -> No
         "cached lock",
     }
     assert all(len(samples["lessor"]) == 1 for samples in found.values())
-    assert any(rate > 0 for (rate,) in rates.values())  # a stalled machine may complete no pair in so short a time
+    assert all(rate > 0 for (rate,) in rates.values())
 
 
 @pytest.mark.skipif(not shutil.which("redis-server"), reason="Redis is not installed")

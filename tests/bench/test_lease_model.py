@@ -28,21 +28,23 @@ def test_requests_continue_at_a_new_leader_and_take_effect_once(program: Program
     raw, model = program("raw"), program("lease_model")
     with LocalCluster(3) as cluster:
         cluster.start()
-        leader = cluster.wait_for_leader()
+        cluster.wait_for_leader()
         client = raw.RawClient(list(cluster.endpoint_of.values()), window=500)
         (session,) = client.open_sessions(1, 30 * 60 * 1000)
-        assert client.leader_changes == 0
+        earlier_changes = 0  # a stall can cause an election of its own
 
         def claims() -> Iterator[tuple[int, Operation]]:
+            nonlocal earlier_changes
             for index in range(4_000):
                 if index == 2_000:
-                    cluster.kill(leader)
+                    earlier_changes = client.leader_changes
+                    cluster.kill(cluster.wait_for_leader())
                 yield session, model.make_claim(f"name-{index}")
 
         granted = [response.result for response in client.execute(claims())]
         assert {(type(one), one.phase) for one in granted} == {(ClaimStatus, ClaimPhase.HELD)}
         assert len({one.token for one in granted}) == 4_000
-        assert client.leader_changes >= 1
+        assert client.leader_changes > earlier_changes
         ended = client.execute((session, Release(one.token)) for one in granted)
         assert {type(response.result) for response in ended} == {Released}
         client.close()
