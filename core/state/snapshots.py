@@ -2,8 +2,8 @@
 
 Encoding a large state takes seconds, and the learner cannot block for that long. Each table's records are therefore
 encoded one slice at a time, in ascending order of their numeric IDs. Records that change in the meantime are marked
-dirty and re-encoded in progressively shorter rounds. The final round runs without yielding, so the snapshot is exactly
-the state at a single slot (P1 in docs/reference/guarantees.md).
+dirty and re-encoded in progressively shorter rounds, until a round leaves none dirty. The snapshot is then exactly the
+state at a single slot (P1 in docs/reference/guarantees.md).
 
 A *slice* is the bounded amount of work that is done before yielding control to the learner.
 """
@@ -40,9 +40,6 @@ EVENTS_PER_SLICE = 500
 EVENTS_BYTES_MAX = 4 * 1024 * 1024
 """Maximum encoded size of the events in a snapshot. The same limit applies separately to each of the two ring buffers
 in `IntervalLog`, which record past holds and waits. Each typically needs less than half of this."""
-
-BYTES_PER_COST_UNIT = 256
-"""Encoded bytes that count as one extra record in a slice. A single session may cache thousands of replies."""
 
 BACKUP_READER = 0
 """The pseudo node ID shared by all backup clients."""
@@ -86,13 +83,13 @@ class _TableEncoder:
         self._last_number = 0
 
     def encode(self, number: int) -> int:
-        """Encode a record's current value, or drop it if deleted. Return the cost (a typical record is 1)."""
+        """Encode a record's current value, or drop it if deleted. Return its encoded size."""
         self.changes.dirty.pop(number, None)
         block = self.blocks[bisect_right(self._block_starts, number) - 1]
         record = self.table.record(number)
         if record is None:
             block.pop(number, None)
-            return 1
+            return 0
         if number not in block:
             assert number > self._last_number, "a new record must have the highest number"
             self._last_number = number
@@ -101,37 +98,30 @@ class _TableEncoder:
                 self.blocks.append(block)
                 self._block_starts.append(number)
         data = block[number] = encode(record)
-        return 1 + len(data) // BYTES_PER_COST_UNIT
+        return len(data)
 
     def take_dirty(self) -> list[int]:
         """Return the sorted numbers of the dirty records, and mark them clean."""
         dirty, self.changes.dirty = self.changes.dirty, {}
         return sorted(dirty)
 
+    def drain(self) -> Generator[bytes, None, None]:
+        """Yield the encoded records in order: a block at a time, or one by one if a block exceeds a slice."""
+        self.blocks.reverse()
+        while self.blocks:
+            block = self.blocks.pop()  # pop, to free each block as we go
+            if sum(map(len, block.values())) <= PACK_BYTES_PER_SLICE:
+                yield b"".join(block.values())
+            else:
+                yield from map(block.pop, list(block))
+
 
 def make_snapshot(state: StateMachine) -> SnapshotJob:
     """Build a snapshot incrementally. The caller may apply entries between slices."""
     encoders = [_TableEncoder(table) for table in state.tables.values()]
-    cost, slice_records = 0, limits.SNAPSHOT_SLICE_RECORDS
     try:
-        round_size = sum(len(encoder.table) for encoder in encoders)
-        pending = [(encoder, encoder.numbers) for encoder in encoders]
-        while pending:
-            for encoder, numbers in pending:
-                for number in numbers:
-                    cost += encoder.encode(number)
-                    if cost >= slice_records:
-                        cost = 0
-                        yield None
-            dirty_count = sum(len(encoder.changes.dirty) for encoder in encoders)
-            if 2 * dirty_count > round_size:  # records are changing too fast: use larger slices in order to converge
-                slice_records *= 2
-            round_size = dirty_count
-            pending = [(encoder, encoder.take_dirty()) for encoder in encoders] if dirty_count > slice_records else []
+        yield from _encode_tables(encoders)
         # Do not yield again until the header is encoded, so that everything reflects the same slot.
-        for encoder in encoders:
-            for number in encoder.take_dirty():
-                encoder.encode(number)
         slot, header = state.applied_upto, encode(state.header)
         events = state.history.after(0) if state.header.version >= versions.PERSISTENT_EVENTS else []
         log = state.intervals
@@ -143,6 +133,29 @@ def make_snapshot(state: StateMachine) -> SnapshotJob:
         for encoder in encoders:
             encoder.table.changed = dict(encoder.changes)
     yield from _pack(slot, header, encoders[:table_count], events, intervals)
+
+
+def _encode_tables(encoders: list[_TableEncoder]) -> Generator[None, None, None]:
+    """Encode the records in rounds of slices, and return once none is dirty."""
+    records_max, bytes_max = limits.SNAPSHOT_SLICE_RECORDS, limits.SNAPSHOT_SLICE_BYTES
+    slice_records = slice_bytes = 0
+    round_size = sum(len(encoder.table) for encoder in encoders)
+    pending = [encoder.numbers for encoder in encoders]
+    while True:
+        for encoder, numbers in zip(encoders, pending, strict=True):
+            for number in numbers:
+                slice_records += 1
+                slice_bytes += encoder.encode(number)
+                if slice_records >= records_max or slice_bytes >= bytes_max:
+                    slice_records = slice_bytes = 0
+                    yield None
+        dirty_count = sum(len(encoder.changes.dirty) for encoder in encoders)
+        if not dirty_count:
+            return
+        if 2 * dirty_count > round_size:  # records are changing too fast: use larger slices in order to converge
+            records_max, bytes_max = 2 * records_max, 2 * bytes_max
+        round_size = dirty_count
+        pending = [encoder.take_dirty() for encoder in encoders]
 
 
 def _pack(
@@ -165,9 +178,7 @@ def _pack(
     slice_bytes = 0
     for encoder in encoders:
         buffer += _list_header(sum(map(len, encoder.blocks)))
-        encoder.blocks.reverse()
-        while encoder.blocks:
-            records = b"".join(encoder.blocks.pop().values())  # pop, to free each block as we go
+        for records in encoder.drain():
             buffer += records
             flush_full_chunks()
             slice_bytes += len(records)

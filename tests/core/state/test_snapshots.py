@@ -10,12 +10,14 @@ from lessor.core.effects import Address, ClientConnection, Effects, Role, Send
 from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.persistence.saving import clear_changes
+from lessor.core.state.records import ClaimRecord
 from lessor.core.state.snapshots import READER_IDLE_MS, SnapshotSender, make_snapshot
 from lessor.core.wire import versions
-from lessor.core.wire.codec import dumps, to_list
-from lessor.core.wire.commands import Ping
+from lessor.core.wire.codec import dumps, encode, to_list
+from lessor.core.wire.commands import Claim, Ping, Renew
 from lessor.core.wire.messages import BackupRequest, BackupResponse, FetchSnapshot, SnapshotChunk
 from lessor.core.wire.requests import FetchBackup
+from lessor.core.wire.resources import Resource
 
 from ...support.leases import StateDriver
 from ...support.model.history_generator import HistoryGenerator
@@ -69,7 +71,6 @@ def test_a_snapshot_is_finished_however_fast_the_state_changes(monkeypatch: pyte
     leases = StateDriver()
     sessions = [leases.session() for _ in range(60)]
     rng, slices, steps, last, at = Random(1), 0, 0, 0, {}
-    encode = snapshots.encode
 
     def counted(record: Any) -> bytes:
         nonlocal steps
@@ -87,6 +88,75 @@ def test_a_snapshot_is_finished_however_fast_the_state_changes(monkeypatch: pyte
     assert snapshot is not None
     assert to_bytes(snapshot) == at[snapshot.slot]
     assert last <= len(sessions), "no step took longer than necessary"
+
+
+LARGE_CLAIMS = {
+    "many resources": lambda name: ([(name, str(index)) for index in range(limits.RESOURCES_PER_CLAIM_MAX)], b""),
+    "long names": lambda name: ([(name, "x" * limits.NAME_BYTES_MAX, "y" * limits.NAME_BYTES_MAX)], b""),
+    "large data": lambda name: ([(name,)], bytes(limits.DATA_BYTES_MAX)),
+}
+
+
+def hold_large_claims(leases: StateDriver, session: int, kind: str, count: int) -> list[ClaimRecord]:
+    for number in range(count):
+        paths, data = LARGE_CLAIMS[kind](f"claim {number}")
+        leases.execute(session, Claim("default", tuple(map(Resource, paths)), "ann", data, 5_000, 0, False))
+    assert len(leases.state.claims) == count
+    return leases.state.claims.records()
+
+
+@pytest.mark.parametrize("kind", LARGE_CLAIMS)
+@pytest.mark.parametrize("changes", [False, True], ids=["unchanged", "renewed meanwhile"])
+def test_a_slice_of_large_claims_is_bounded_by_its_bytes(
+    kind: str, monkeypatch: pytest.MonkeyPatch, *, changes: bool
+) -> None:
+    """Also the last slice, which encodes what has changed since the first."""
+    monkeypatch.setattr(limits, "SNAPSHOT_SLICE_BYTES", 4_000)
+    leases = StateDriver()
+    claims = hold_large_claims(leases, session := leases.session(), kind, 40)
+    encoded: list[list[int]] = [[]]  # the size of each claim, by slice
+
+    def measured(record: Any) -> bytes:
+        data = encode(record)
+        if isinstance(record, ClaimRecord):
+            encoded[-1].append(len(data))
+        return data
+
+    monkeypatch.setattr(snapshots, "encode", measured)
+    job = make_snapshot(leases.state)
+    while (snapshot := next(job)) is None:
+        if changes and sum(map(len, encoded)) >= 15:
+            leases.batch(*[leases.command(session, Renew(claim.token, 6_000)) for claim in claims[:15]])
+            changes = False
+        encoded.append([])
+    assert not changes
+    assert to_bytes(snapshot) == leases.state.snapshot()
+    assert max(sum(sizes[:-1]) for sizes in encoded) < limits.SNAPSHOT_SLICE_BYTES
+
+
+def test_large_records_are_packed_in_several_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Even if they are all in one block."""
+    leases = StateDriver()
+    hold_large_claims(leases, leases.session(), "large data", 40)
+    monkeypatch.setattr(limits, "SNAPSHOT_SLICE_BYTES", limits.SNAPSHOT_BYTES_MAX)
+    monkeypatch.setattr(limits, "SNAPSHOT_SLICE_RECORDS", limits.SNAPSHOT_BYTES_MAX)
+    monkeypatch.setattr(snapshots, "PACK_BYTES_PER_SLICE", 4 * limits.DATA_BYTES_MAX)
+    *slices, snapshot = make_snapshot(leases.state)
+    assert len(slices) >= 10
+    assert snapshot is not None
+    assert to_bytes(snapshot) == leases.state.snapshot()
+
+
+def test_a_snapshot_is_finished_although_large_claims_keep_changing() -> None:
+    leases = StateDriver()
+    claims = hold_large_claims(leases, session := leases.session(), "large data", 5)
+    for slices, snapshot in enumerate(make_snapshot(leases.state)):
+        if snapshot is not None:
+            break
+        assert slices < 50
+        leases.batch(*[leases.command(session, Renew(claim.token, 6_000 + slices)) for claim in claims])
+    assert snapshot is not None
+    assert to_bytes(snapshot) == leases.state.snapshot()
 
 
 def test_an_abandoned_snapshot_leaves_the_state_unchanged(monkeypatch: pytest.MonkeyPatch) -> None:
