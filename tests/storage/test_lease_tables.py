@@ -1,6 +1,7 @@
 """The lease tables: a saved state is loaded byte for byte, and operators can read it (P1, P5, P10)."""
 
 import dataclasses
+import itertools
 import json
 import random
 import sqlite3
@@ -31,6 +32,7 @@ from lessor.core.wire.entries import Batch, Lead, Members, Voter
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus
 from lessor.storage import lease_rows, lease_schema, lease_tables
+from lessor.storage.database import append_checksum
 from lessor.storage.directory import DataDirectory
 
 from ..support.leases import StateDriver
@@ -415,6 +417,16 @@ def test_every_field_of_a_record_has_its_column(record: type, columns: dict[str,
         fields[fields.index("term") : fields.index("term") + 1] = ["term_counter", "term_node"]
         columns = {name: kind for name, kind in columns.items() if name in fields}
     assert fields == list(columns)
+
+
+def test_the_checksum_of_a_row_does_not_depend_on_the_rows_beside_it() -> None:
+    """A default is stripped if it is equal, as False is to 0. A column that remains keeps its type."""
+    codec = lease_rows.TableCodec("table", tuple, {"id": int}, {"first": 0, "second": "", "third": 0})
+    rows = list(itertools.product([1], [0, False, 1], ["", b"", "x"], [0, False, 0.0, True, None]))
+    expected = [append_checksum(row, codec.table.defaults)[-1] for row in rows]
+    for one, other in itertools.product(range(len(rows)), repeat=2):
+        columns = list(zip(rows[one], rows[other], strict=True))
+        assert codec._compute_checksums(columns) == (expected[one], expected[other])
 
 
 @on_each_store
