@@ -51,14 +51,18 @@ def test_lock_says_that_the_cluster_was_restored(restore: list[str], endpoint: s
     assert "restored from a backup" in result.err
 
 
+@pytest.mark.parametrize("step", mostly_slow(["directory.take_lock", "new_cluster.shutil.copyfileobj"]))
 def test_restore_onto_a_full_disk_mentions_neither_a_node_nor_a_request(
-    restore: list[str], run: Run, monkeypatch: pytest.MonkeyPatch
+    restore: list[str], run: Run, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, step: str
 ) -> None:
     def no_space(*_: object) -> NoReturn:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr("lessor.storage.directory.take_lock", no_space)
+    monkeypatch.setattr(f"lessor.storage.{step}", no_space)
+    restore[restore.index("--cluster") + 1] = "1=tcp://h1:7411,2=tcp://h2:7411,3=tcp://h3:7411"
+    before = sorted(tmp_path.iterdir())
     result = run(*restore)
+    assert sorted(tmp_path.iterdir()) == before
     assert result.code == exit_codes.FAILED
     assert result.err.endswith(
         "No space left on device; nothing was restored. Fix the problem or choose another --into\n"
