@@ -6,11 +6,12 @@ Nothing here affects the process as a whole. Signals, limits and the response to
 import logging
 import socket
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 
 from ..transport.ports import AddressInUse, listen
 from ..transport.resolver import describe_unresolved_hosts
+from .learner import LoadingContext
 from .monitoring.addresses import AddressWatch
 from .monitoring.monitor import Monitor
 from .monitoring.systemd import Notifier
@@ -38,6 +39,7 @@ def run_service(
     http_address: tuple[str, int] | None = None,
     notify_socket: str = "",
     is_supervised: bool = True,
+    loading: LoadingContext = nullcontext,
 ) -> Iterator[Service]:
     """Run a node for the duration of the `with` block. Raises the same errors as `Node` and `Node.start`.
 
@@ -48,6 +50,7 @@ def run_service(
         http_address: the host and port at which to serve the health and metrics pages.
         notify_socket: the address at which to notify systemd.
         is_supervised: whether the node can count on being restarted after `on_fatal`.
+        loading: returns a context in which the stored state is loaded.
     """
     node: Node | None = None
     addresses: AddressWatch | None = None
@@ -75,7 +78,7 @@ def run_service(
         if listener is not None:
             http_url = stack.enter_context(monitor.serve(listener)).url
             log.info("serving metrics at %s/metrics", http_url)
-        node.start()
+        node.start(loading)
         watchdog.notify_started()
         yield Service(node, monitor, http_url)
         watchdog.notify_stopping()

@@ -239,7 +239,7 @@ def test_the_node_leaves_process_settings_alone(
 
     def read_settings() -> list[object]:
         handlers = [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)]
-        interpreter = [gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval()]
+        interpreter = [gc.isenabled(), gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval()]
         return [handlers, interpreter, resource.getrlimit(resource.RLIMIT_NOFILE), logging.getLogger().handlers[:]]
 
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
