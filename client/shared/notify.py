@@ -105,6 +105,19 @@ class LeaseNotifier(Generic[L]):
                 yield partial(callback, lease, state)
 
 
+def make_subscriber(
+    connection: BaseConnection, make_lease: MakeLease[L]
+) -> Callable[[LeaseRecord, Callable[[LeaseRecord], None]], None]:
+    """Return a function that adds a hook to a lease, where the protocol runs. It does not keep the client alive."""
+    connection_ref = weakref.ref(connection)
+
+    def subscribe(record: LeaseRecord, hook: Callable[[LeaseRecord], None]) -> None:
+        if (live_connection := connection_ref()) is not None:
+            LeaseNotifier.for_record(live_connection, record, make_lease=make_lease).add_hook(hook)
+
+    return subscribe
+
+
 def run_inline(action: Callable[[], object]) -> None:
     try:
         action()

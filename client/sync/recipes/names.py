@@ -11,6 +11,7 @@ from ...shared.recipes import (
     NoSuchGroup,
     Skipped,
 )
+from .announcement import Announcement
 from .barrier import Barrier, DoubleBarrier
 from .cached_lock import CachedLock
 from .election import Election, Leadership
@@ -26,6 +27,7 @@ from .workers import Workers
 
 __all__ = [
     "SKIPPED",
+    "Announcement",
     "Barrier",
     "CachedLock",
     "DoubleBarrier",

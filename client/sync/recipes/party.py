@@ -5,9 +5,11 @@ from __future__ import annotations
 
 from ...durations import Duration
 from ...resources import Name, read
+from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.recipes import Member, check_name_and_ttl, list_members, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
+from .announcement import Announcement
 from .observation import Observation
 
 
@@ -30,6 +32,22 @@ class Party:
     def join(self, data: bytes = b"", *, on_lost: OnLost | None = None, timeout: Duration | None = None) -> Lease:
         """Join the party and publish `data`. Membership lasts until the lease is released or lost."""
         return self._client.acquire(read(*subpath(self._name)), self._ttl, data=data, on_lost=on_lost, timeout=timeout)
+
+    def announce(self, data: bytes = b"", *, timeout: Duration | None = None) -> Announcement:
+        """Return a context manager that joins the party, and joins again after each loss until its block ends.
+
+        Prefer this to `join` for a server that should be listed for as long as it runs. `timeout` limits only the wait
+        to enter the block, as in `join`. After that, it keeps trying, and logs when it is dropped and when it is back.
+
+        >>> party = client.party("web-servers")
+        >>> with party.announce(b"10.0.0.1:80"):
+        ...     print([member.data for member in party.members()])
+        [b'10.0.0.1:80']
+        """
+        options: AcquireOptions[Lease] = parse_acquire_options(
+            read(*subpath(self._name)), self._ttl, timeout, data=data, allow_async=False
+        )
+        return Announcement(self._client, options)
 
     def members(self, *, timeout: Duration | None = None) -> list[Member]:
         """Return the current members in the order in which they joined."""

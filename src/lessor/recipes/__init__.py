@@ -11,6 +11,7 @@ from ..client.shared.recipes import (
     Skipped,
 )
 from ..client.sync.recipes.names import (
+    Announcement,
     Barrier,
     CachedLock,
     DoubleBarrier,
@@ -31,6 +32,7 @@ from . import aio
 
 __all__ = [
     "SKIPPED",
+    "Announcement",
     "Barrier",
     "CachedLock",
     "DoubleBarrier",

@@ -60,7 +60,7 @@ def test_clients_offer_each_recipe() -> None:
 def test_every_recipe_has_an_example() -> None:
     recipes = [getattr(lessor.recipes, name) for name in lessor.recipes.__all__ if name not in SHARED | {"aio"}]
     documented = [found.__name__ for found in recipes if ">>>" in (inspect.getdoc(found) or "")]
-    made_by_others = {"Leadership", "Observation"}
+    made_by_others = {"Announcement", "Leadership", "Observation"}
     assert {found.__name__ for found in recipes} - set(documented) == made_by_others
 
 
