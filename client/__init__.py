@@ -6,8 +6,9 @@ sockets, and a connection passes the application's calls to the engine.
 
 - `aio/` is the asyncio API. Its engine runs in the application's event loop.
 - `sync/` is the blocking API. `make format` generates it from the asyncio API, so edit that instead. The exceptions are
-  `sync/connection.py`, `sync/engine.py`, `sync/task_id.py`, `sync/wake_chain.py` and `sync/watch_io.py`. Its engine has
-  its own thread, so an exception from a signal handler cannot corrupt the protocol's state.
+  `sync/connection.py`, `sync/engine.py`, `sync/shard.py`, `sync/spread_runner.py`, `sync/task_id.py`,
+  `sync/wake_chain.py` and `sync/watch_io.py`. Its engine has its own thread, so an exception from a signal handler
+  cannot corrupt the protocol's state.
 - `shared/` has the code that both APIs use unchanged.
 
 The path of one lock
@@ -51,6 +52,8 @@ What is built on that
 - `aio/denials.py` explains why a claim that may not wait was denied, and `sansio/causes.py` why one is still queued.
 - `aio/recipes/` has elections, semaphores, singleton jobs and more. `aio/client.py` has a factory method for each, and
   `aio/default_client.py` has the calls that use the default client.
+- `aio/spread.py` shares shards among replicas. Its decisions are in `sansio/spread/`, and run in the engine.
+  `shared/spread_host.py` and each API's runner run the handlers, and `runtime/sigterm.py` delays that signal.
 - `shared/presence.py` keeps a file locked, so that this process's death frees its locks. In a session directory,
   `shared/death_scanner.py` finds the files of dead clients, and `sansio/deaths.py` reports them.
 - `aio/watch.py` streams events. `aio/admin.py` and `aio/inspector.py` have the calls that keep no local state.

@@ -30,6 +30,8 @@ HANDWRITTEN = {
     "task_id.py",
     "loop.py",
     "scope.py",
+    "shard.py",
+    "spread_runner.py",
     "watch_io.py",
     "recipes/__init__.py",
     "recipes/monitor.py",

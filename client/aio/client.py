@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from typing import Any, Literal, ParamSpec, TypeVar, Unpack, overload
 
@@ -26,6 +27,8 @@ from .recipes.semaphore import Semaphore
 from .recipes.singleton import singleton
 from .recipes.stable_leadership import StableLeadership
 from .recipes.workers import Workers
+from .shard import Shard
+from .spread import Shards, spread
 
 __all__ = ["Client", "Lease", "Lock", "connect"]
 
@@ -150,6 +153,23 @@ class Client(LeaseClient):
             cancel_on_loss=cancel_on_loss,  # asyncio only
             client=self,
         )
+
+    async def spread(
+        self,
+        name: Name,
+        shards: Shards,
+        handler: Callable[[Shard], Awaitable[object]],
+        *,
+        capacity: int | None = None,
+        ttl: Duration | None = 30.0,
+        settle: Duration = 5.0,
+        until: asyncio.Event | None = None,
+    ) -> None:
+        """Run `handler` for this process's share of the shards.
+
+        Prefer `lessor.aio.spread`, which needs no client and describes the arguments.
+        """
+        await spread(name, shards, handler, capacity=capacity, ttl=ttl, settle=settle, until=until, client=self)
 
     def semaphore(self, name: Name, limit: int | None = None, *, ttl: Duration | None = 30.0) -> Semaphore:
         """Return a counting semaphore. See `lessor.recipes.Semaphore`.

@@ -30,7 +30,8 @@ H = TypeVar("H")
 T = TypeVar("T")
 
 DRAIN_INTERVAL_S = 0.002
-"""How often a loop that is shutting down checks whether its last releases have been confirmed."""
+"""How often a loop that is shutting down checks whether its last releases have been confirmed, or a closing
+client whether its spreads have ended."""
 
 
 class AsyncConnection(BaseConnection):
@@ -45,6 +46,7 @@ class AsyncConnection(BaseConnection):
         self._callback_tasks: set[asyncio.Future[object]] = set()  # the loop holds only weak references to tasks
         self._adoption_lock = native.allocate_rlock()
         self._close_task: asyncio.Future[None] | None = None
+        self._deferred_closes: list[asyncio.Future[None]] = []
         self._finalizer: weakref.finalize[..., Any] | None = None
         self._loop_end_hook: object = None
         self._undelivered: dict[object, Callable[[], None]] = {}  # how to abandon each pending `request_leases`
@@ -183,8 +185,14 @@ class AsyncConnection(BaseConnection):
     async def close(self) -> None:
         """End the session within two seconds. Later requests raise ClientClosed. Idempotent.
 
-        Once started, the shutdown continues even if the calling task is cancelled.
+        The handlers of `spread` are stopped first, however long that takes. Once started, the shutdown continues even
+        if the calling task is cancelled.
         """
+        if self.stop_spreads():
+            task = asyncio.create_task(self._close_after_spreads(), name="lessor-close")
+            self._deferred_closes.append(task)
+            await asyncio.shield(task)
+            return
         self._closed = True
         engine = self._engine
         if engine is None:
@@ -204,6 +212,11 @@ class AsyncConnection(BaseConnection):
             _, pending = await asyncio.wait(self._callback_tasks, timeout=max(0.0, deadline - engine.loop.time()))
             if pending:
                 break
+
+    async def _close_after_spreads(self) -> None:
+        while self.spreads:  # noqa: ASYNC110 - they may run in another event loop
+            await asyncio.sleep(DRAIN_INTERVAL_S)
+        await self.close()
 
     async def _close_from_other_loop(self, engine: LoopEngine) -> None:
         """Close the client from a different event loop. The original loop may no longer be running."""

@@ -794,6 +794,9 @@ class LeaseClient(AdminClient):
         the client too, within one second, also in `multiprocessing` and Celery workers. Exit handlers that were
         registered after `import lessor` can still use their leases.
 
+        Before that, it stops the handlers of `spread`, and waits for them for as long as they take. A handler that
+        calls `close` would wait for itself, and so gets LockMisused.
+
         In asyncio, a call that is cancelled continues in a task. It also waits up to two seconds for callbacks that
         are coroutine functions.
 
@@ -805,6 +808,7 @@ class LeaseClient(AdminClient):
         >>> run(example)
         released []
         """
+        self._connection.stop_spreads()
         self._watches.close_all()
         await self._connection.close()
 

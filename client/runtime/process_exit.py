@@ -5,6 +5,7 @@ import os
 import sys
 import threading
 import weakref
+from collections.abc import Sequence
 from contextlib import suppress
 from importlib import import_module
 from typing import Any, Protocol
@@ -22,8 +23,24 @@ FINALIZER_PRIORITY = -1_000
 log = logging.getLogger("lessor.client.shared.process_exit")
 
 
+class Spread(Protocol):
+    """The part of a call of `spread` that is needed to end it."""
+
+    def check_not_in_handler(self) -> None:
+        """Raise LockMisused if the caller is one of its handlers."""
+
+    def leave(self, *, at_once: bool = False) -> None:
+        """Begin to hand over the shards. This is safe in a signal handler."""
+
+    def join(self) -> None:
+        """Wait until no handler is running."""
+
+
 class Client(Protocol):
     """The part of a connection that is needed to shut it down."""
+
+    def stop_spreads(self) -> Sequence[Spread]:
+        """Tell the handlers of `spread` to stop."""
 
     def begin_shutdown(self) -> None:
         """Start shutting down, without waiting."""
@@ -123,9 +140,11 @@ def _shutdown_after_threads() -> None:
 
 
 def shutdown_all() -> None:
-    """Shut down all clients, waiting at most SHUTDOWN_TIMEOUT_MS in total."""
+    """Shut down all clients, waiting at most SHUTDOWN_TIMEOUT_MS in total once the handlers of `spread` have ended."""
     check_fork()
     clients = list(_clients)
+    for spread in [spread for client in clients for spread in client.stop_spreads()]:
+        spread.join()
     deadline_ms = now_ms() + SHUTDOWN_TIMEOUT_MS
     overdue = [finalizer for finalizer in _pending_finalizers.copy() if finalizer.client() is None]
     for begin in [client.begin_shutdown for client in clients] + [finalizer.run for finalizer in overdue]:

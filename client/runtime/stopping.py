@@ -20,6 +20,9 @@ if sys.platform == "win32":
 SIGNALS: Final = {"terminate": signal.SIGTERM, "kill": getattr(signal, "SIGKILL", signal.SIGTERM)}
 """The signal for each string value of `on_lost`. Windows has no SIGKILL, but there `os.kill` cannot be handled."""
 
+STAND_INS: Final[list[object]] = []
+"""lessor's own handlers, which only delay a signal's default action. A process that has lost a lease must not wait."""
+
 OWN_STATUS: Final = Path("/proc/self/status")
 
 
@@ -28,9 +31,9 @@ def stop_this_process(action: str) -> None:
     signum, handled = SIGNALS[action], False
     try:
         if sys.platform != "win32" or action == "kill":
-            handled = action == "terminate" and _is_handled_here(signum)
+            handled = action == "terminate" and is_handled_here(signum) and signal.getsignal(signum) not in STAND_INS
             os.kill(os.getpid(), signum)
-        elif callable(signal.getsignal(signum)):  # `os.kill` would bypass the handler
+        elif callable(handler := signal.getsignal(signum)) and handler not in STAND_INS:  # `os.kill` bypasses handlers
             interrupt_or_exit(signum, 128 + signum)
             handled = True
     finally:
@@ -47,7 +50,7 @@ def is_handled(status: Path, signum: int) -> bool | None:
     return None
 
 
-def _is_handled_here(signum: int) -> bool:
+def is_handled_here(signum: int) -> bool:
     # Python does not know about handlers that C code, such as uWSGI, has installed since it started.
     return signal.getsignal(signum) not in (signal.SIG_DFL, signal.SIG_IGN) or bool(is_handled(OWN_STATUS, signum))
 
@@ -67,7 +70,7 @@ def _install_exit_handler() -> int:
     import ctypes  # noqa: PLC0415 - slow to import, and rarely needed
 
     # Emulators and debuggers reserve the highest numbers, and libraries allocate from the lowest.
-    unused = (signum for signum in range(signal.SIGRTMAX - 4, signal.SIGRTMIN, -1) if not _is_handled_here(signum))
+    unused = (signum for signum in range(signal.SIGRTMAX - 4, signal.SIGRTMIN, -1) if not is_handled_here(signum))
     signum, libc = next(unused, signal.SIGRTMAX), ctypes.CDLL(None)
     libc.signal(signum, libc["_exit"])
     return signum

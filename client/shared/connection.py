@@ -13,8 +13,8 @@ from ...core.wire.commands import FOREVER, ClaimRequest
 from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed
-from ..runtime.process import check_fork, register_fork_reset
-from ..runtime.process_exit import shutdown_at_exit
+from ..runtime.process import check_fork, register_fork_reset, retain_for_parent
+from ..runtime.process_exit import Spread, shutdown_at_exit
 from ..sansio.calls import Callback
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireCallback, LeaseTerms
@@ -74,6 +74,8 @@ class BaseConnection:
         self._lookups_ms: deque[int] = deque(maxlen=LOOKUPS_MAX)
         self._make_protocol = make_protocol
         self._closed = False
+        self.spreads: set[Spread] = set()
+        self.is_closing = False  # no further spread may start
 
     def _register(self) -> None:
         """Call this at the end of the constructor. From then on, an exit or a fork in any thread uses this object."""
@@ -104,6 +106,21 @@ class BaseConnection:
         check_fork()
         if self._closed:
             raise ClientClosed("the client is closed")
+
+    def stop_spreads(self) -> list[Spread]:
+        """Tell all handlers of `spread` to stop. Wait for the returned spreads before their leases are released.
+
+        Raises:
+            LockMisused: the caller is one of those handlers, and would wait for itself.
+        """
+        check_fork()
+        for spread in list(self.spreads):
+            spread.check_not_in_handler()
+        self.is_closing = True
+        spreads = list(self.spreads)  # again, since one may have started meanwhile
+        for spread in spreads:
+            spread.leave(at_once=True)
+        return spreads
 
     def admit_lookup(self) -> bool:
         """Return whether the client may ask why a claim was denied, and if so, count that request."""
@@ -158,6 +175,8 @@ class BaseConnection:
     def reset_after_fork(self) -> None:
         """Start afresh in a forked child. Existing leases stay with the parent."""
         self._abandon_engine()
+        retain_for_parent(self.spreads)
+        self.spreads = set()
         self.protocol.mark_leases_lost("this process was forked from the one that holds it", Loss.FORK)
         self._protocol = self._make_protocol()
 

@@ -40,7 +40,7 @@ def check_callback(callback: Callable[..., object], *, allow_async: bool, argume
         raise BadRequest(
             f"the callback {_get_name(callback)} is a generator, so its body would never run; remove the yield"
         )
-    if not _accepts_arguments(callback, arguments):
+    if not accepts_arguments(callback, arguments):
         raise BadRequest(f"the callback {_get_name(callback)} must take {arguments} argument{'s' * (arguments > 1)}")
     if not allow_async and is_coroutine_function(callback):
         raise BadRequest(
@@ -206,7 +206,7 @@ def _list_parameters(function: Callable[..., object]) -> list[inspect.Parameter]
         return []
 
 
-def _accepts_arguments(function: Callable[..., object], arg_count: int) -> bool:
+def accepts_arguments(function: Callable[..., object], arg_count: int) -> bool:
     try:
         signature = inspect.signature(function, follow_wrapped=False)  # a decorator may supply arguments
     except (TypeError, ValueError):  # many builtins have no signature

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterable, Sequence
 from typing import Literal, ParamSpec, TypeVar, Unpack, overload
 
@@ -27,6 +28,8 @@ from .recipes.semaphore import Semaphore
 from .recipes.singleton import singleton
 from .recipes.stable_leadership import StableLeadership
 from .recipes.workers import Workers
+from .shard import Shard
+from .spread import Shards, spread
 
 __all__ = ["Client", "Lease", "Lock", "connect"]
 
@@ -145,6 +148,23 @@ class Client(LeaseClient):
             keeper=keeper,
             client=self,
         )
+
+    def spread(
+        self,
+        name: Name,
+        shards: Shards,
+        handler: Callable[[Shard], object],
+        *,
+        capacity: int | None = None,
+        ttl: Duration | None = 30.0,
+        settle: Duration = 5.0,
+        until: threading.Event | None = None,
+    ) -> None:
+        """Run `handler` for this process's share of the shards.
+
+        Prefer `lessor.spread`, which needs no client and describes the arguments.
+        """
+        spread(name, shards, handler, capacity=capacity, ttl=ttl, settle=settle, until=until, client=self)
 
     def semaphore(self, name: Name, limit: int | None = None, *, ttl: Duration | None = 30.0) -> Semaphore:
         """Return a counting semaphore. See `lessor.recipes.Semaphore`.

@@ -207,7 +207,12 @@ class BlockingConnection(BaseConnection):
         return green.Event()
 
     def close(self) -> None:
-        """End the session within two seconds. Later requests raise ClientClosed. Idempotent."""
+        """End the session within two seconds. Later requests raise ClientClosed. Idempotent.
+
+        The handlers of `spread` are stopped first, however long that takes.
+        """
+        for spread in self.stop_spreads():
+            spread.join()
         self._closed = True
         self._engine.retire(CLOSE_TIMEOUT_MS)
         self._engine.join(CLOSE_TIMEOUT_MS / 1000 + JOIN_TIMEOUT_S)

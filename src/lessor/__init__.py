@@ -11,6 +11,7 @@ Most programs need only one of these calls:
     A limit on concurrency       with lessor.lock(lessor.units(name, 1)):  # after `lessor semaphore create`
     A limit on the rate          with lessor.rate_limit(name, 10, per="63s"):
     One name out of a pool       with lessor.lock_any(names) as lease:
+    Shards shared by replicas    lessor.spread(name, shards, handler)
     Once for each event          @lessor.once(name, keep="3d", timeout=40)  # the name may be a function of the call
 
 None of them needs a client. Name the nodes and the namespace in the environment, or pass the URL to `configure`:
@@ -98,6 +99,8 @@ if TYPE_CHECKING:
     from .client.sync.once import once
     from .client.sync.permit import Permit
     from .client.sync.rate_limit import RateLimit, rate_limit
+    from .client.sync.shard import Shard
+    from .client.sync.spread import spread
     from .client.sync.watch import Watch
     from .client.views import Description, Lapse, LeaseView
     from .core.errors import Corrupt, ForeignDatabase
@@ -174,6 +177,7 @@ __all__ = [
     "Session",
     "SessionExpired",
     "SessionStolen",
+    "Shard",
     "Skipped",
     "StorageFailed",
     "Transaction",
@@ -194,6 +198,7 @@ __all__ = [
     "rate_limit",
     "read",
     "recipes",
+    "spread",
     "try_lock",
     "units",
     "write",
@@ -232,6 +237,8 @@ _LAZY_IMPORTS = {
     "client.sync.permit": "Permit",
     "client.sync.rate_limit": "RateLimit rate_limit",
     "client.shared.configuration": "configure",
+    "client.sync.shard": "Shard",
+    "client.sync.spread": "spread",
     "client.sync.watch": "Watch",
     "core.errors": "Corrupt ForeignDatabase",
     "core.release": "__version__",

@@ -7,6 +7,8 @@ from .client.aio.lock_any import lock_any
 from .client.aio.once import once
 from .client.aio.permit import Permit
 from .client.aio.rate_limit import RateLimit, rate_limit
+from .client.aio.shard import Shard
+from .client.aio.spread import spread
 from .client.aio.watch import Watch
 from .client.shared.recipes import SKIPPED
 
@@ -17,6 +19,7 @@ __all__ = [
     "Lock",
     "Permit",
     "RateLimit",
+    "Shard",
     "Watch",
     "connect",
     "default_client",
@@ -24,5 +27,6 @@ __all__ = [
     "lock_any",
     "once",
     "rate_limit",
+    "spread",
     "try_lock",
 ]

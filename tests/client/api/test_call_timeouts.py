@@ -35,9 +35,9 @@ def long_close_timeouts() -> None:
 
 
 def list_calls(cls: type) -> list[str]:
-    """Return the public coroutines, except `close`, which has a fixed bound."""
+    """Return the public coroutines, except `close`, which has a fixed bound, and `spread`, which is meant to last."""
     members = inspect.getmembers(cls, inspect.iscoroutinefunction)
-    return [name for name, _ in members if not name.startswith("_") and name != "close"]
+    return [name for name, _ in members if not name.startswith("_") and name not in ("close", "spread")]
 
 
 def call(subject: Any, name: str, timeout: object, **overrides: object) -> Any:

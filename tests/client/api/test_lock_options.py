@@ -108,7 +108,7 @@ NOT_IN_THE_TABLE = {
     "They work on leases that exist": "Lease Lease.renew Client.renew_all Client.recover recipes.job_lease",
     "Their leases stand for presence or tasks, and guard no block": "Client.barrier Client.double_barrier "
     "Client.party Client.group Client.workers recipes.Barrier recipes.DoubleBarrier recipes.Party recipes.Party.join "
-    "recipes.Group recipes.Group.join recipes.Workers recipes.Workers.take",
+    "recipes.Group recipes.Group.join recipes.Workers recipes.Workers.take spread Client.spread",
 }
 
 TAKEN = object()

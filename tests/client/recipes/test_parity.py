@@ -53,6 +53,7 @@ def test_clients_offer_each_recipe() -> None:
         "once",
         "rate_limit",
         "lock_any",
+        "spread",
     }
     assert all(callable(getattr(api, name)) for name in offered for api in (lessor.Client, lessor.aio.Client))
 

@@ -1,0 +1,94 @@
+"""Shares shards among the replicas of a program, so that each runs on one of them."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect  # asyncio only
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, TypeAlias
+
+from ..durations import Duration
+from ..errors import BadRequest
+from ..resources import Name
+from ..shared.client_ref import ClientRef
+from ..shared.spread_options import check_handler, find_list_function, parse_terms
+from .lease_client import LeaseClient
+from .shard import Shard
+from .spread_runner import SpreadRunner
+
+Shards: TypeAlias = Iterable[Any] | Callable[[], Any]
+"""The names of the shards, or a function that returns them."""
+
+
+async def spread(
+    name: Name,
+    shards: Shards,
+    handler: Callable[[Shard], Awaitable[object]],
+    *,
+    capacity: int | None = None,
+    ttl: Duration | None = 30.0,
+    settle: Duration = 5.0,
+    until: asyncio.Event | None = None,
+    client: LeaseClient | None = None,
+) -> None:
+    """Run `handler(shard)` for this process's share of the shards, until the call is interrupted or `until` is set.
+
+    All processes that make this call with the same `name` are its replicas. Each shard runs on one of them, under a
+    lease on `(*name, "shards", *item)`. With equal lists and capacities, their loads differ by at most one. When a
+    replica joins or leaves, only the shards that must move are stopped.
+
+    A handler must return soon after `shard.active` has become false. That happens when its shard moves, when its lease
+    is in jeopardy, and when the call ends. The lease is released only after the handler has ended, so a handler that
+    does not stop keeps its shard from running elsewhere. If it raises or returns unasked, it is restarted after a delay
+    that grows from 1 to 30 seconds.
+
+    In asyncio, each handler runs in a task, which is cancelled when it must stop. Cancel the call to end it.
+
+    When the call ends, each handler works on for up to five seconds, until a successor is ready for its shard. Closing
+    the client, or exiting, stops the handlers at once. In each case, the call waits for them to end.
+
+    If the call is on the main thread and SIGTERM has its default action, that signal ends every spread in the process,
+    which then exits with status 143. A second SIGTERM kills it.
+
+    Args:
+        name: the name of the whole job. Use it, and the names below it, for nothing else.
+        shards: up to 10,000 strings, integers, UUIDs, dates, or tuples of those. It may also be a function that returns
+            them, which is called again every five seconds. If that function raises, or later returns an invalid list,
+            the error is logged and the last list stays. A replica runs only the shards that it lists itself.
+        handler: does the work of one shard.
+        capacity: the most shards that this replica runs. A warning says how many are left without an owner.
+        ttl: how long the shards of a replica that has died stay idle. An outage stops the handlers after one to two
+            thirds of it, and they then have the last third in which to end.
+        settle: how long a new replica waits before it takes shards from those that stay. In a deploy, the replica that
+            it replaces should stop within this time, or some shards move twice.
+        until: an event that ends the call.
+        client: the client to use instead of the default one.
+
+    Raises:
+        BadRequest: an argument or the first list is invalid, for example because it has a path and one below it.
+        NotAllowed, KeyRefused, NoSuchNamespace: the service has refused this replica at the start. An outage or a later
+            refusal is logged instead, and the call keeps trying.
+        ClientClosed: the client was closed before the call, or has failed.
+
+    >>> async def example(client):
+    ...     done, followed = asyncio.Event(), []
+    ...     async def follow(shard):
+    ...         followed.append(shard.name)
+    ...         done.set()
+    ...         await shard.sleep()
+    ...     await client.spread("feeds", ["news"], follow, settle=0, until=done)
+    ...     print(followed)
+    >>> run(example)
+    ['news']
+    """
+    check_handler(handler, allow_async=True)
+    function = find_list_function(shards, allow_async=True)
+    if until is not None and not callable(getattr(until, "is_set", None)):
+        raise BadRequest(f"until must be an event, got {until!r:.80}")
+    if until is not None and not inspect.iscoroutinefunction(until.wait):  # asyncio only
+        raise BadRequest("until must be an asyncio.Event; from another thread, set it with loop.call_soon_threadsafe")
+    client = (ClientRef(LeaseClient) if client is None else client._ref()).get()  # noqa: SLF001 - package-private
+    terms = parse_terms(
+        name, namespace=client.namespace, holder=client.holder, capacity=capacity, ttl=ttl, settle=settle
+    )
+    await SpreadRunner(client._connection, terms, handler).run(shards, function, until)  # noqa: SLF001 - package-private

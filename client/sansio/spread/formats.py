@@ -1,0 +1,180 @@
+"""What the replicas of a spread store in the service. Releases mix during a deploy, so these formats may only grow.
+
+A member's data and the plan are CBOR arrays that begin with `FORMAT`. Readers ignore items that are added at the end of
+any array. A change that they could not ignore needs the next number.
+"""
+
+import enum
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from hashlib import blake2b
+from typing import Any, Final, TypeAlias
+
+from ....core.errors import Malformed
+from ....core.value import value
+from ....core.wire.codec import dumps, loads
+
+FORMAT: Final = 1
+
+SHARDS_MAX: Final = 10_000
+REPLICAS_MAX: Final = 400
+"""The largest plan that fits in one register. It has room for the old and the new replicas during a deploy."""
+
+KEY_BYTES: Final = 12
+"""The size of a shard's hash. Even the chance that two of a million shards have the same one is below 1 in 10**17."""
+
+PREFIX_BYTES: Final = 6
+"""How much of a key the plan stores, unless another key begins in the same way."""
+
+ID_BYTES: Final = 6
+
+PART_KEYS: Final = 5_000
+"""How many keys fit in the data of one lease."""
+
+Key: TypeAlias = bytes
+ReplicaId: TypeAlias = bytes
+
+
+class Phase(enum.IntEnum):
+    """Where a replica is in its life."""
+
+    NEW = 0  # for `settle` seconds after it has joined
+    READY = 1
+    LEAVING = 2
+
+
+class NewerFormat(Malformed):
+    """A later release has written this data."""
+
+
+@value
+class Paths:
+    """The names that a spread uses."""
+
+    root: tuple[str, ...]
+
+    @property
+    def members(self) -> tuple[str, ...]:
+        return (*self.root, "members")
+
+    @property
+    def planner(self) -> tuple[str, ...]:
+        return (*self.root, "plan")
+
+    @property
+    def plan(self) -> tuple[str, ...]:
+        return (*self.planner, "current")
+
+    def list_part(self, replica: ReplicaId, part: int) -> tuple[str, ...]:
+        return (*self.root, "lists", replica.hex(), str(part))
+
+    def shard(self, item: tuple[str, ...]) -> tuple[str, ...]:
+        """Return the path of a shard's lease. Every release must use this one, or two could run the same shard."""
+        return (*self.root, "shards", *item)
+
+
+def make_key(item: tuple[str, ...]) -> Key:
+    return blake2b(dumps(item), digest_size=KEY_BYTES).digest()
+
+
+# --- lists ------------------------------------------------------------------------------------------------------------
+
+
+def encode_list(keys: Iterable[Key]) -> list[bytes]:
+    """Return the data of the leases that publish a list. The order of the keys makes no difference."""
+    ordered = sorted(keys)
+    return [b"".join(ordered[start : start + PART_KEYS]) for start in range(0, len(ordered), PART_KEYS)]
+
+
+def decode_list(parts: Iterable[bytes]) -> tuple[Key, ...]:
+    return tuple(_split(b"".join(parts), KEY_BYTES))
+
+
+def digest_list(parts: Iterable[bytes]) -> bytes:
+    return blake2b(b"".join(parts), digest_size=16).digest()
+
+
+# --- members ----------------------------------------------------------------------------------------------------------
+
+
+@value
+class MemberData:
+    """What a replica publishes in the party. The digest lets the planner fetch equal lists only once."""
+
+    replica: ReplicaId
+    phase: Phase
+    capacity: int
+    list_digest: bytes
+    list_parts: int
+
+    def encode(self) -> bytes:
+        return dumps([FORMAT, self.replica, int(self.phase), self.capacity, self.list_digest, self.list_parts])
+
+
+def decode_member(data: bytes) -> MemberData:
+    """Decode a member's data, or raise Malformed."""
+    match _unwrap(data):
+        case [bytes(replica), int(phase), int(capacity), bytes(digest), int(parts), *_] if (
+            len(replica) == ID_BYTES and 0 <= phase <= Phase.LEAVING and 0 <= parts <= SHARDS_MAX // PART_KEYS
+        ):
+            return MemberData(replica, Phase(phase), capacity, digest, parts)
+    raise Malformed("this is not the data of a replica")
+
+
+# --- the plan ---------------------------------------------------------------------------------------------------------
+
+
+@value
+class Plan:
+    """A decoded plan."""
+
+    owners: Mapping[bytes, ReplicaId]  # by key, or by its prefix
+
+    def find_owner(self, key: Key) -> ReplicaId | None:
+        return self.owners.get(key) or self.owners.get(key[:PREFIX_BYTES])
+
+
+NO_PLAN: Final = Plan({})
+
+
+def encode_plan(owners: Mapping[Key, ReplicaId], listed: Iterable[Key]) -> bytes:
+    """Encode a plan so that no key in `listed`, which includes those without an owner, is mistaken for another."""
+    prefixes = Counter([key[:PREFIX_BYTES] for key in listed])
+    shares: dict[ReplicaId, tuple[list[bytes], list[bytes]]] = {}
+    for key in sorted(owners):
+        short, full = shares.setdefault(owners[key], ([], []))
+        if prefixes[prefix := key[:PREFIX_BYTES]] > 1:
+            full.append(key)
+        else:
+            short.append(prefix)
+    return dumps([FORMAT, [[replica, *map(b"".join, shares[replica])] for replica in sorted(shares)]])
+
+
+def decode_plan(data: bytes) -> Plan:
+    """Decode the contents of the plan's register, which is empty before the first plan, or raise Malformed."""
+    if not data:
+        return NO_PLAN
+    match _unwrap(data):
+        case [list(shares), *_]:
+            owners: dict[bytes, ReplicaId] = {}
+            for share in shares:
+                match share:
+                    case [bytes(replica), bytes(short), bytes(full), *_]:
+                        owners |= dict.fromkeys(_split(short, PREFIX_BYTES) + _split(full, KEY_BYTES), replica)
+                    case _:
+                        raise Malformed("this is not a replica's share of a plan")
+            return Plan(owners)
+    raise Malformed("this is not a plan")
+
+
+def _unwrap(data: bytes) -> list[Any]:
+    match loads(data):
+        case [int(number), *items] if number == FORMAT:
+            return items
+        case [int(number), *_] if number > FORMAT:
+            raise NewerFormat(f"format {number} is newer than this release's format {FORMAT}")
+    raise Malformed("the format number is missing")
+
+
+def _split(data: bytes, size: int) -> list[bytes]:
+    return [data[start : start + size] for start in range(0, len(data), size)]

@@ -1,0 +1,197 @@
+"""One process's part in a spread, from joining the other replicas to leaving them."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from ....core.errors import BadRequest, LessorError, Malformed
+from ....core.wire.resources import Mode
+from ... import operations
+from ...errors import KeyRefused, Refused, Unavailable
+from ...states import LeaseState
+from ..alarm import Alarm
+from ..calls import ResultOrError
+from ..protocol import Protocol
+from ..records import LeaseRecord
+from ..standing_claim import StandingClaim
+from . import formats
+from .formats import NO_PLAN, Key, MemberData, NewerFormat, Phase
+from .host import Host, Item, Run, Terms
+from .planner import Planner
+from .problems import Problems
+from .shards import Shards
+
+HAND_OVER_MS: Final = 5_000
+"""How long a replica that is leaving works on while it waits for successors: half of Docker's grace period."""
+
+FIRST_PLAN_MS: Final = 1_000
+"""How long a new replica waits before it plans, so that the first plan includes those that have started with it."""
+
+RETRY_MS: Final = 1_000
+"""The delay after the plan could not be read."""
+
+
+class Replica:
+    """Call its methods only where the protocol runs."""
+
+    def __init__(self, protocol: Protocol, terms: Terms, host: Host) -> None:
+        self._protocol = protocol
+        self._terms = terms
+        self._host = host
+        self._alarm = Alarm(protocol, self._step)
+        self._problems = Problems(protocol, host.warn)
+        self._shards = Shards(protocol, terms, host, self._problems, on_empty=self._alarm.set)
+        self._planner = Planner(protocol, terms, host, self._problems, on_error=self._on_error)
+        self._membership = self._make_claim(terms.paths.members, Mode.READ)
+        self._member_lease: LeaseRecord | None = None  # the latest that has been granted
+        self._list_parts: list[StandingClaim] = []
+        self._ready_at_ms: int | None = None
+        self._leave_by_ms: int | None = None
+        self._read_at_ms: int | None = None  # when to read the plan, or None if it is up to date
+        self._is_reading = self._is_started = self._is_closing = self._has_left = False
+        self._releases = 0
+        self._error: LessorError | None = None
+
+    def set_items(self, items: Mapping[Key, Item]) -> None:
+        """Replace this replica's list. The first call makes it join."""
+        if self._leave_by_ms is not None:
+            return
+        parts = formats.encode_list(items)
+        for number in range(len(self._list_parts), len(parts)):
+            self._list_parts.append(self._make_claim(self._terms.paths.list_part(self._terms.replica, number)))
+        while len(self._list_parts) > len(parts):
+            self._list_parts.pop().stop()
+        for claim, data in zip(self._list_parts, parts, strict=True):
+            claim.set_data(data)
+            claim.start()
+        self._planner.own_list = formats.digest_list(parts), formats.decode_list(parts)
+        self._shards.set_items(items)
+        self._publish()
+        if not self._is_started:
+            self._is_started = True
+            self._membership.start()
+
+    def leave(self, *, at_once: bool = False) -> None:
+        """Hand over the shards and finish. With `at_once`, stop the handlers without waiting for successors."""
+        leave_by_ms = self._protocol.now_ms + (0 if at_once else HAND_OVER_MS)
+        self._leave_by_ms = leave_by_ms if self._leave_by_ms is None else min(self._leave_by_ms, leave_by_ms)
+        self._shards.leave(at_once=at_once)
+        self._alarm.set()
+
+    def on_plan_changed(self) -> None:
+        self._read_at_ms = 0
+        self._alarm.set()
+
+    def on_members_changed(self) -> None:
+        self._planner.plan_soon()
+
+    def on_handler_ended(self, run: Run, failure: str = "") -> None:
+        """Note that a handler has ended, or that it could not start because of `failure`."""
+        self._shards.on_handler_ended(run, failure)
+
+    # --- membership --------------------------------------------------------------------------------------------------
+
+    def _make_claim(self, path: tuple[str, ...], mode: Mode = Mode.WRITE) -> StandingClaim:
+        return StandingClaim(
+            self._protocol,
+            self._terms.make_claim(path, mode=mode),
+            subscribe=self._host.subscribe,
+            on_change=self._on_membership_change if mode == Mode.READ else lambda _: None,
+            on_error=self._on_error,
+        )
+
+    def _publish(self) -> None:
+        terms, now_ms = self._terms, self._protocol.now_ms
+        if self._leave_by_ms is not None:
+            phase = Phase.LEAVING
+        else:
+            phase = Phase.NEW if self._ready_at_ms is None or now_ms < self._ready_at_ms else Phase.READY
+        digest, _ = self._planner.own_list
+        self._membership.set_data(
+            MemberData(terms.replica, phase, terms.capacity, digest, len(self._list_parts)).encode()
+        )
+
+    def _on_membership_change(self, lease: LeaseRecord) -> None:
+        now_ms, settle_ms, is_first = self._protocol.now_ms, self._terms.settle_ms, self._member_lease is None
+        if lease is not self._member_lease:
+            self._member_lease, self._ready_at_ms = lease, now_ms + settle_ms
+            self.on_plan_changed()
+            if not is_first:
+                self._host.warn("this replica has joined the others again")
+        if lease.state is LeaseState.HELD:
+            # After an outage, the other replicas need time to come back, or a plan would move all their shards.
+            self._planner.pause(now_ms + (min(settle_ms, FIRST_PLAN_MS) if is_first else settle_ms))
+        else:
+            self._planner.pause(None)
+        if lease.has_ended:
+            self._ready_at_ms = None
+            self._shards.suspend_claims()
+        self._alarm.set()
+
+    def _on_error(self, error: LessorError) -> None:
+        """At the start, a refusal means that the call is wrong. Later, it must not stop the shards that are running."""
+        if self._member_lease is None and isinstance(error, BadRequest | Refused | KeyRefused):
+            self._error = self._error or error
+            self.leave(at_once=True)
+        else:
+            self._problems.add(
+                "member", f"this replica may get no shards, because a request failed: {error}; still trying"
+            )
+
+    # --- steps -------------------------------------------------------------------------------------------------------
+
+    def _step(self) -> None:
+        now_ms = self._protocol.now_ms
+        if self._leave_by_ms is not None:
+            self._continue_leaving(self._leave_by_ms)
+        if self._is_closing:
+            return
+        self._publish()
+        if self._ready_at_ms is not None and now_ms < self._ready_at_ms:
+            self._alarm.set(self._ready_at_ms)
+        if self._read_at_ms is not None and self._membership.is_held and not self._is_reading:
+            if now_ms < self._read_at_ms:
+                self._alarm.set(self._read_at_ms)
+            else:
+                self._is_reading, self._read_at_ms = True, None
+                request = operations.read_register(self._terms.namespace, self._terms.paths.plan)
+                self._protocol.call(request.operation, on_done=lambda result: self._on_plan(request, result))
+
+    def _on_plan(self, request: operations.PreparedRequest[operations.Register], result: ResultOrError) -> None:
+        self._is_reading = False
+        self._alarm.set()
+        try:
+            if isinstance(result, LessorError):
+                raise result
+            plan = formats.decode_plan(request.parse(result).data)
+        except NewerFormat:
+            self._problems.add("format", "a newer release of lessor has made the plan, so this replica takes no shards")
+            plan = NO_PLAN
+        except Malformed:
+            plan = NO_PLAN  # until the planner replaces it
+        except LessorError as error:
+            if not isinstance(error, Unavailable):
+                self._problems.add("read", f"the plan cannot be read: {error}; still trying")
+            self._read_at_ms = self._protocol.now_ms + RETRY_MS
+            return
+        if self._membership.is_held:
+            self._shards.set_plan(plan)
+
+    def _continue_leaving(self, leave_by_ms: int) -> None:
+        if not self._is_closing:
+            # Without a membership, nobody can learn that this replica is waiting for successors.
+            if self._protocol.now_ms < leave_by_ms and self._membership.is_held and not self._shards.is_empty:
+                self._alarm.set(leave_by_ms)
+                return
+            self._is_closing = True
+            self._shards.leave(at_once=True)
+            for stop in (self._membership.stop, *[part.stop for part in self._list_parts], self._planner.stop):
+                self._releases += 1
+                stop(self._on_released)
+        if self._shards.is_empty and not self._releases and not self._has_left:
+            self._has_left = True
+            self._problems.clear()
+            self._host.finish(self._error)
+
+    def _on_released(self) -> None:
+        self._releases -= 1
+        self._alarm.set()

@@ -1,0 +1,300 @@
+"""The shards of one replica: claims their leases, and decides when their handlers start and stop.
+
+Invariants:
+- A handler starts only while its lease is held, and is told to stop as soon as that is in jeopardy.
+- A lease is released only while no handler of its shard is running, and a shard has at most one running handler.
+- The shards with a claim or a lease never outnumber the capacity.
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from ....core.errors import LessorError
+from ....core.text import format_command
+from ...errors import expect
+from ...states import LeaseState
+from ..alarm import Alarm
+from ..protocol import Protocol
+from ..records import Acquire, AcquireResult, LeaseRecord
+from ..standing_claim import RELEASE_TIMEOUT_MS
+from .formats import NO_PLAN, Key, Plan
+from .host import Host, Item, Run, Terms
+from .problems import REPEAT_MS, Problems
+
+CLAIMS_AT_ONCE: Final = 64
+"""A claim makes the old owner stop, so a large hand-over is paced to keep each shard idle only briefly."""
+
+SWEEP_MS: Final = 250
+"""The resolution of the shards' timers. A claim that has waited this long no longer counts in `CLAIMS_AT_ONCE`."""
+
+RETRY_MS_MIN: Final = 1_000
+RETRY_MS_MAX: Final = 30_000
+"""The delay after a handler has ended unasked or a claim was refused. It doubles, until a run outlasts the maximum."""
+
+PATIENCE_MS: Final = 10_000
+"""How long a handler may take to stop, or a lease to be granted, without a warning."""
+
+
+@dataclass(slots=True, eq=False)
+class _Slot:
+    """A shard that the plan gives to this replica, or that it has yet to give up."""
+
+    key: Key
+    item: Item
+    acquire: Acquire | None = None
+    lease: LeaseRecord | None = None
+    run: Run | None = None
+    is_stopping: bool = False  # the running handler has been told to stop
+    has_run: bool = False  # under this lease
+    awaits_successor: bool = False  # this lease's contention is being watched
+    since_ms: int = 0  # when the claim was made, or the handler was started or told to stop
+    retry_at_ms: int = 0
+    retry_ms: int = RETRY_MS_MIN
+
+
+class Shards:
+    """Follows the plan. Events only mark a shard for review, and `_step` acts on it in the next tick."""
+
+    def __init__(
+        self, protocol: Protocol, terms: Terms, host: Host, problems: Problems, *, on_empty: Callable[[], None]
+    ) -> None:
+        self._protocol = protocol
+        self._terms = terms
+        self._host = host
+        self._problems = problems
+        self._on_empty = on_empty
+        self._alarm = Alarm(protocol, self._step)
+        self._items: Mapping[Key, Item] = {}
+        self._plan = NO_PLAN
+        self._may_claim = False
+        self._is_leaving = self._is_closing = False
+        self._slots: dict[Key, _Slot] = {}
+        self._changed: dict[_Slot, None] = {}
+        self._due_ms: dict[_Slot, int] = {}
+        self._sweep_at_ms = 0
+        self._unclaimed: dict[_Slot, None] = {}  # those that wait for their turn to be claimed
+        self._recent_claims: dict[_Slot, None] = {}
+        self._outgoing: dict[_Slot, None] = {}  # those that run on until a successor is waiting
+        self._occupied = 0  # how many have a claim or a lease
+        self._releases = 0  # how many are in flight
+
+    @property
+    def is_empty(self) -> bool:
+        return not self._slots and not self._releases
+
+    def set_items(self, items: Mapping[Key, Item]) -> None:
+        self._items = items
+        self._review_all()
+
+    def set_plan(self, plan: Plan) -> None:
+        self._plan, self._may_claim = plan, True
+        self._review_all()
+
+    def suspend_claims(self) -> None:
+        """Make no claims until the next plan, because this one may be outdated."""
+        self._may_claim = False
+
+    def leave(self, *, at_once: bool) -> None:
+        """Take no more shards. Stop each handler when its successor is waiting or the plan has none, or `at_once`."""
+        self._is_leaving, self._is_closing = True, self._is_closing or at_once
+        self._review_all()
+
+    def on_handler_ended(self, run: Run, failure: str = "") -> None:
+        """Note that a handler has ended, or that it could not start because of `failure`."""
+        slot, now_ms = self._slots[run.key], self._protocol.now_ms
+        assert slot.run is run
+        if failure:
+            self._problems.add("start", f"the handler cannot start: {failure}; still trying", slot.item.path)
+        if not slot.is_stopping:
+            if now_ms - slot.since_ms > RETRY_MS_MAX:
+                slot.retry_ms = RETRY_MS_MIN
+            self._back_off(slot)
+        slot.run, slot.is_stopping = None, False
+        self._mark(slot)
+
+    # --- events ------------------------------------------------------------------------------------------------------
+
+    def _review_all(self) -> None:
+        for key, item in self._items.items():
+            if key not in self._slots and self._is_wanted(key):
+                self._slots[key] = _Slot(key, item)
+        self._changed = dict.fromkeys(self._slots.values())
+        self._alarm.set()
+
+    def _mark(self, slot: _Slot) -> None:
+        self._changed[slot] = None
+        self._alarm.set()
+
+    def _on_acquired(self, slot: _Slot, result: AcquireResult | LessorError) -> None:
+        slot.acquire = None
+        self._recent_claims.pop(slot, None)
+        try:
+            slot.lease = expect(result, LeaseRecord)
+        except LessorError as error:
+            self._occupied -= 1
+            self._problems.add("claim", f"the lease was refused: {error}; still trying", slot.item.path)
+            self._back_off(slot)
+        else:
+            slot.has_run = slot.awaits_successor = False
+            self._host.subscribe(slot.lease, partial(self._on_lease_change, slot))
+        self._mark(slot)
+
+    def _on_lease_change(self, slot: _Slot, lease: LeaseRecord) -> None:
+        if lease is slot.lease:
+            if lease.state is not LeaseState.HELD:
+                self._stop_handler(slot)  # now, because a client that has failed runs no further tick
+            if lease.state is LeaseState.RELEASED:
+                self._back_off(slot)  # by the handler itself, which may do so every time
+            self._mark(slot)
+
+    def _on_released(self, _: object) -> None:
+        self._releases -= 1
+        self._alarm.set()
+
+    # --- decisions ---------------------------------------------------------------------------------------------------
+
+    def _step(self) -> None:
+        now_ms = self._protocol.now_ms
+        if now_ms >= self._sweep_at_ms:
+            self._sweep_at_ms = now_ms + SWEEP_MS
+            self._changed |= dict.fromkeys([slot for slot, due_ms in self._due_ms.items() if due_ms <= now_ms])
+        changed, self._changed = self._changed, {}
+        for slot in changed:
+            if self._slots.get(slot.key) is slot:
+                self._review(slot)
+        while self._unclaimed and self._may_claim and self._has_room and len(self._recent_claims) < CLAIMS_AT_ONCE:
+            self._claim(self._unclaimed.popitem()[0])
+        if self._is_crowded:
+            for slot in list(self._outgoing):
+                self._review(slot)
+        if self._due_ms:
+            self._alarm.set(self._sweep_at_ms)
+        if self.is_empty:
+            self._on_empty()
+
+    @property
+    def _has_room(self) -> bool:
+        return self._occupied < self._terms.capacity
+
+    @property
+    def _is_crowded(self) -> bool:
+        """Whether an incoming shard needs an outgoing one's place. Two full replicas could otherwise never swap."""
+        return bool(self._unclaimed) and not self._has_room
+
+    def _is_wanted(self, key: Key) -> bool:
+        return not self._is_leaving and key in self._items and self._plan.find_owner(key) == self._terms.replica
+
+    def _review(self, slot: _Slot) -> None:
+        self._outgoing.pop(slot, None)
+        self._unclaimed.pop(slot, None)
+        due_ms = self._due_ms.pop(slot, 0)
+        if slot.lease is not None:
+            self._review_holder(slot, slot.lease, due_ms)
+        if slot.lease is not None:
+            return
+        if not self._is_wanted(slot.key):
+            self._forget(slot)
+        elif slot.acquire is not None:
+            self._review_waiter(slot, slot.acquire, due_ms)
+        elif self._protocol.now_ms < slot.retry_at_ms:
+            self._due_ms[slot] = slot.retry_at_ms
+        else:
+            self._unclaimed[slot] = None
+
+    def _review_holder(self, slot: _Slot, lease: LeaseRecord, due_ms: int) -> None:
+        now_ms, must_give_up = self._protocol.now_ms, self._must_give_up(slot, lease)
+        if slot.run is not None:
+            if must_give_up:
+                self._stop_handler(slot)
+            if slot.is_stopping:
+                effect = "another replica may now run it too" if lease.has_ended else "no other replica can run it"
+                text = f"the handler was told to stop but is still running, so {effect}; it must check `shard.active`"
+                self._warn_if_late(slot, due_ms, PATIENCE_MS, "overlap" if lease.has_ended else "stop", text)
+        elif must_give_up:
+            self._release(slot, lease)
+        elif now_ms < slot.retry_at_ms:
+            self._due_ms[slot] = slot.retry_at_ms
+        elif lease.state is LeaseState.HELD:
+            slot.item = self._items[slot.key]
+            slot.run, slot.has_run, slot.since_ms = Run(slot.key, slot.item, lease), True, now_ms
+            self._host.start_handler(slot.run)
+
+    def _must_give_up(self, slot: _Slot, lease: LeaseRecord) -> bool:
+        if lease.has_ended or self._is_closing or slot.key not in self._items:
+            return True
+        owner = self._plan.find_owner(slot.key)
+        if self._is_leaving and (owner is None or slot.run is None):
+            return True
+        if owner == self._terms.replica:
+            return False
+        # The plan may name a replica that has died, or none at all, so keep working until a successor is in the queue.
+        if not slot.has_run or lease.contended or self._is_crowded:
+            return True
+        if not slot.awaits_successor:
+            slot.awaits_successor = True
+            self._protocol.watch_contention(lease, partial(self._mark, slot))
+        self._outgoing[slot] = None
+        return False
+
+    def _review_waiter(self, slot: _Slot, acquire: Acquire, due_ms: int) -> None:
+        if slot in self._recent_claims:
+            if self._protocol.now_ms < slot.since_ms + SWEEP_MS:
+                self._due_ms[slot] = slot.since_ms + SWEEP_MS
+                return
+            del self._recent_claims[slot]
+            due_ms = 0
+        if not acquire.claim:  # the service has not responded, which the client reports by itself
+            self._due_ms[slot] = self._protocol.now_ms + PATIENCE_MS
+            return
+        show = format_command("show", acquire.operation.resources[0].path, namespace=self._terms.namespace)
+        text = (
+            "still waiting for the lease; either the previous handler has not stopped, or a parent or a child of the "
+            f"name is held, as when another replica lists one; see `{show}`"
+        )
+        # A crashed replica's leases can outlast its membership by a third of their TTL.
+        self._warn_if_late(slot, due_ms, max(PATIENCE_MS, self._terms.ttl_ms // 2), "wait", text)
+
+    def _warn_if_late(self, slot: _Slot, due_ms: int, patience_ms: int, kind: str, text: str) -> None:
+        now_ms, due_ms = self._protocol.now_ms, max(due_ms, slot.since_ms + patience_ms)
+        if now_ms >= due_ms:
+            self._problems.add(kind, text, slot.item.path)
+            due_ms = now_ms + REPEAT_MS
+        self._due_ms[slot] = due_ms
+
+    # --- actions -----------------------------------------------------------------------------------------------------
+
+    def _claim(self, slot: _Slot) -> None:
+        slot.since_ms = now_ms = self._protocol.now_ms
+        self._occupied += 1
+        self._recent_claims[slot] = None
+        self._due_ms[slot] = now_ms + SWEEP_MS
+        claim = self._terms.make_claim(self._terms.paths.shard(slot.item.path))
+        acquire = self._protocol.acquire(claim, on_done=partial(self._on_acquired, slot))
+        slot.acquire = None if acquire.finished else acquire
+
+    def _stop_handler(self, slot: _Slot) -> None:
+        if slot.run is not None and not slot.is_stopping:
+            slot.is_stopping, slot.since_ms = True, self._protocol.now_ms
+            self._host.stop_handler(slot.run)
+
+    def _release(self, slot: _Slot, lease: LeaseRecord) -> None:
+        slot.lease = None
+        self._occupied -= 1
+        self._outgoing.pop(slot, None)
+        if not lease.has_ended:
+            self._releases += 1
+            deadline_ms = self._protocol.now_ms + RELEASE_TIMEOUT_MS
+            self._protocol.release(lease, on_done=self._on_released, deadline_ms=deadline_ms)
+
+    def _forget(self, slot: _Slot) -> None:
+        del self._slots[slot.key]
+        if slot.acquire is not None:
+            self._occupied -= 1
+            self._recent_claims.pop(slot, None)
+            self._protocol.abandon(slot.acquire)
+
+    def _back_off(self, slot: _Slot) -> None:
+        slot.retry_at_ms = self._protocol.now_ms + slot.retry_ms
+        slot.retry_ms = min(2 * slot.retry_ms, RETRY_MS_MAX)
