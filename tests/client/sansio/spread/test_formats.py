@@ -1,0 +1,52 @@
+"""What replicas of different releases must agree on."""
+
+import pytest
+
+from lessor.client.sansio.spread import formats
+from lessor.client.sansio.spread.formats import MemberData, NewerFormat, Paths, Phase
+from lessor.core import limits
+from lessor.core.errors import Malformed
+from lessor.core.wire.codec import dumps
+
+ONE, TWO = b"111111", b"222222"
+
+
+def test_the_paths_and_the_first_format_never_change():
+    paths, key = Paths(("shop", "feeds")), formats.make_key(("news", "7"))
+    assert paths.shard(("news", "7")) == ("shop", "feeds", "shards", "news", "7")
+    others = paths.members, paths.planner, paths.plan, paths.list_part(ONE, 1)
+    assert ["/".join(path[2:]) for path in others] == ["members", "plan", "plan/current", "lists/313131313131/1"]
+    assert key.hex() == "6046c3c618a4efe4f7d30b11"
+    assert formats.digest_list(formats.encode_list([key])).hex() == "c50ebbe579405f4dbfb2a72409301346"
+    assert formats.encode_plan({key: ONE}, [key]) == dumps([1, [[ONE, key[:6], b""]]])
+    assert MemberData(ONE, Phase.LEAVING, 5, b"digest", 1).encode() == dumps([1, ONE, 2, 5, b"digest", 1])
+
+
+def test_readers_ignore_added_items_and_recognize_a_newer_format():
+    assert formats.decode_member(dumps([1, ONE, 1, 5, b"d", 1, "more"])) == MemberData(ONE, Phase.READY, 5, b"d", 1)
+    assert formats.decode_plan(dumps([1, [[ONE, b"abcdef", b"", "more"]], "more"])).find_owner(b"abcdefghijkl") == ONE
+    for decode in (formats.decode_member, formats.decode_plan):
+        with pytest.raises(NewerFormat):
+            decode(dumps([2, "anything"]))
+
+
+@pytest.mark.parametrize("data", [b"10.0.0.1:80", dumps([1]), dumps([1, [[1]]]), dumps([1, ONE, 3, 5, b"", 1])])
+def test_other_data_is_refused(data):
+    for decode in (formats.decode_member, formats.decode_plan):
+        with pytest.raises(Malformed):
+            decode(data)
+
+
+def test_shards_whose_keys_begin_alike_are_told_apart():
+    first, second, third, other = b"prefix111111", b"prefix222222", b"prefix333333", b"others111111"
+    data = formats.encode_plan({first: ONE, second: TWO, other: TWO}, [first, second, third, other])
+    assert list(map(formats.decode_plan(data).find_owner, [first, second, third, other])) == [ONE, TWO, None, TWO]
+
+
+def test_the_largest_plan_and_list_fit():
+    keys = [formats.make_key((str(number),)) for number in range(formats.SHARDS_MAX)]
+    owners = {key: b"%06d" % (index % formats.REPLICAS_MAX) for index, key in enumerate(keys)}
+    parts = formats.encode_list(keys)
+    assert max(map(len, [formats.encode_plan(owners, keys), *parts])) <= limits.DATA_BYTES_MAX
+    assert formats.decode_list(parts) == tuple(sorted(keys))
+    assert formats.REPLICAS_MAX <= limits.LIST_PAGE_MAX
