@@ -1,4 +1,4 @@
-"""Replicas of one spread in virtual time, on the real protocol and state machine, with handlers that take time to stop."""
+"""Replicas of one spread in virtual time, on the real protocol and state machine."""
 
 from collections import Counter
 
