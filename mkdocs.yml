@@ -77,6 +77,7 @@ nav:
           - guides/once.md
           - guides/rate-limits.md
           - guides/pools.md
+          - guides/spread.md
           - guides/jobs.md
           - guides/transactions.md
           - guides/shell.md

@@ -29,6 +29,8 @@ RECOMMENDED = (
     "lessor.aio.once",
     "lessor.lock_any",
     "lessor.aio.lock_any",
+    "lessor.spread",
+    "lessor.aio.spread",
     "lessor.configure",
     "lessor.default_client",
     "lessor.aio.default_client",
@@ -46,6 +48,8 @@ ALIASES = (
     "lessor.client.durations.Duration",
     "lessor.client.sync.lease.OnLost",
     "lessor.client.aio.lease.OnLost",
+    "lessor.client.sync.spread.Shards",
+    "lessor.client.aio.spread.Shards",
     "lessor.client.shared.notify.LossAction",
     "lessor.client.shared.credentials.KeyFile",
 )

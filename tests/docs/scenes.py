@@ -3,6 +3,7 @@
 import os
 import secrets
 import shlex
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -140,6 +141,19 @@ def queue(terminal: Terminal) -> None:
     for holder in ("web-2:3920", "web-3:5211"):
         pool.submit(wait_in_line, holder)
         until(lambda holder=holder: holder in run("lessor show nightly-report"), f"{holder} is in the queue")
+
+
+def shards(terminal: Terminal) -> None:
+    def follow(holder: str, names: list[str]) -> None:
+        with connect(holder) as client:
+            client.spread("feeds", names, lambda shard: shard.sleep(), ttl=600, settle=0, until=done)
+
+    server(terminal)
+    pool, done = terminal.enter_context(ThreadPoolExecutor()), threading.Event()
+    terminal.callback(done.set)
+    pool.submit(follow, "worker-1:4107", ["news", "weather"])
+    pool.submit(follow, "worker-2:3920", ["sports"])
+    until(lambda: run("lessor ls").count("/shards/") == 3, "all shards to run")
 
 
 def marks(terminal: Terminal) -> None:

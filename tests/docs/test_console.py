@@ -26,6 +26,7 @@ SCENES: dict[str, Scene] = {
     "$ lessor ls --marks": scenes.marks,
     "--marks --reason": scenes.marks,
     "$ lessor show --path webhook/": scenes.marks,
+    "$ lessor ls --search shards": scenes.shards,
     "$ lessor ls\n": scenes.queue,
     "$ lessor show nightly-report": scenes.queue,
     "$ lessor lock daily-report": scenes.new_job,
