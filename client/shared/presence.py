@@ -74,8 +74,9 @@ class LocalPresence(Presence):
             except FileNotFoundError:
                 pass  # a node of release 0.5.0 has no such folder
             except OSError as error:
-                text = "cannot create a file in %s (%s), so if this process dies, its locks last until they expire"
-                log_from_engine(log, logging.WARNING, text, self._folder, error.strerror)
+                if is_first_warning("local_session_file", str(self._folder), error.strerror):
+                    text = "cannot create a file in %s (%s), so if this process dies, its locks last until they expire"
+                    log_from_engine(log, logging.WARNING, text, self._folder, error.strerror)
 
 
 class SharedPresence(Presence):

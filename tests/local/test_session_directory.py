@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 
+from lessor.platforms import file_systems
 from lessor.transport.local import session_directory, session_files
 from lessor.transport.local.session_directory import SessionDirectory
 
@@ -12,6 +13,8 @@ from ..support.platforms import needs_linux
 from ..support.waiting import until
 
 pytestmark = needs_linux("the boot ID")
+
+FUSE = 0x65735546
 
 
 @pytest.fixture
@@ -86,4 +89,13 @@ def test_a_restored_copy_of_a_withdrawn_file_proves_nothing(join):
     copy = holder.path.read_bytes()
     holder.file.withdraw()
     holder.path.write_bytes(copy)  # ext4 reuses a free inode at once
+    assert reporter.find_dead() == {}
+
+
+def test_a_file_system_whose_locks_are_in_doubt_gets_no_file_and_no_scan(join, tmp_path, monkeypatch):
+    reporter, dead = join(), die(join())
+    monkeypatch.setattr(file_systems, "read_type", lambda _: FUSE)
+    with pytest.raises(OSError, match="FUSE"):
+        join()
+    assert set(tmp_path.iterdir()) == {reporter.path, dead.path}
     assert reporter.find_dead() == {}

@@ -16,8 +16,9 @@ from typing import Final
 from ...core import limits
 from ...platforms import native
 from ...platforms.boot_id import read_boot_id
+from ...platforms.file_systems import require_reliable_locks
 from ...platforms.files import O_NOFOLLOW, O_NONBLOCK
-from .session_files import SessionFile, read_unlocked
+from .session_files import SessionFile, list_names, read_unlocked
 
 UPKEEP_S: Final = 300
 """How often a client touches its file, and the one that scans deletes leftovers."""
@@ -45,6 +46,7 @@ class SessionDirectory:
             raise OSError(errno.ENOTSUP, "this system does not show the kernel's boot ID, as Linux does")
         self._origin = f"{boot_id} {self._prefix}".encode()
         self._path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        require_reliable_locks(self._path)
         file = SessionFile(self._path / self._own, 0o600, self._origin, secret)
         try:
             # Clients take turns only with those that could report the same deaths.
@@ -104,10 +106,7 @@ class SessionDirectory:
                     self.remove(name)
 
     def _list(self) -> list[str]:
-        try:
-            return list(filter(_NAME.fullmatch, os.listdir(self._path)))  # noqa: PTH208 - this runs several times a second
-        except OSError:
-            return []
+        return list(filter(_NAME.fullmatch, list_names(self._path)))
 
     def _read(self, name: str) -> bytes | None:
         """Return the secret in a dead client's file, None if it is locked or unreadable, and otherwise nothing."""

@@ -1,7 +1,8 @@
 """Asks the kernel which clients have died, for the node of a local directory or for a `session_directory`.
 
 A client locks one file for its session, and the kernel releases that lock when the process ends. Every doubt counts as
-life, so that the TTL applies: a file that is missing, empty, unreadable or a copy proves nothing.
+life, so that the TTL applies: a file that is missing, empty, unreadable or a copy proves nothing, and neither does
+one on a file system that may not enforce locks.
 """
 
 import os
@@ -14,6 +15,7 @@ from typing import Final, NamedTuple
 
 from ...platforms import native
 from ...platforms.file_locks import try_lock, unlock
+from ...platforms.file_systems import require_reliable_locks
 from ...platforms.files import O_BINARY, O_NOFOLLOW, O_NONBLOCK
 
 FOLDER: Final = "node.sessions"
@@ -38,6 +40,7 @@ def _seal(fd: int, origin: bytes) -> bytes:
 
 
 def create_local_file(folder: Path, attachment: Attachment) -> "SessionFile":
+    require_reliable_locks(folder)
     return SessionFile(_to_path(folder, attachment), 0o644)  # the node may be another user; the folder keeps others out
 
 
@@ -119,13 +122,18 @@ def remove_unsealed(folder: Path) -> None:
 
 def _scan(folder: Path) -> Iterator[tuple[Attachment, bool]]:
     """Yield each file that is empty or unlocked, and whether it is sealed."""
-    try:
-        names = os.listdir(folder)  # noqa: PTH208 - this runs several times a second
-    except OSError:
-        return
-    for name in names:
+    for name in list_names(folder):
         if (match := _NAME.fullmatch(name)) and (file := read_unlocked(os.path.join(folder, name))) is not None:  # noqa: PTH118
             yield (int(match[1]), int(match[2]), int(match[3])), file.is_sealed and not file.secret
+
+
+def list_names(folder: Path) -> list[str]:
+    """Return the names of the files to examine. There are none if a live client's file could appear to be unlocked."""
+    try:
+        require_reliable_locks(folder)  # each time, because the folder may have been replaced
+        return os.listdir(folder)  # noqa: PTH208 - this runs several times a second
+    except OSError:
+        return []
 
 
 class UnlockedFile(NamedTuple):

@@ -1,0 +1,41 @@
+"""A local directory works on a file system whose locks are in doubt, but no file there proves a death."""
+
+import subprocess
+
+import pytest
+
+import lessor
+from lessor.platforms import file_systems
+from lessor.transport.local import session_files
+
+from ..support.platforms import needs_linux
+from ..support.waiting import until
+
+pytestmark = needs_linux("the type of a file system")
+
+NFS = 0x6969
+
+
+def test_the_kernel_gives_the_type(tmp_path):
+    assert file_systems.read_type(tmp_path) == int(subprocess.check_output(["stat", "-fc", "%t", tmp_path]), 16)
+    with pytest.raises(OSError, match="0x9fa0"):
+        file_systems.require_reliable_locks("/proc")
+    with pytest.raises(FileNotFoundError):
+        file_systems.require_reliable_locks(tmp_path / "missing")
+
+
+def test_the_node_ignores_the_file_of_an_older_client(tmp_path, monkeypatch):
+    session_files.create_local_file(tmp_path, (1, 0, 7)).close()
+    until(lambda: session_files.find_dead(tmp_path), "no child is between fork and exec")
+    monkeypatch.setattr(file_systems, "read_type", lambda _: NFS)
+    assert session_files.find_dead(tmp_path) == []
+
+
+@pytest.mark.slow
+def test_clients_lock_without_a_file_and_warn_once(directory, endpoint, monkeypatch, caplog):
+    monkeypatch.setattr(file_systems, "read_type", lambda _: NFS)
+    for _ in range(2):
+        with lessor.connect(endpoint) as client, client.lock("job"):
+            assert list(directory.sessions.iterdir()) == []
+    until(lambda: "NFS" in caplog.text, "the warning")
+    assert caplog.text.count("NFS") == 1
