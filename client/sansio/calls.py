@@ -49,6 +49,7 @@ class Call:
     give_up: Callable[[], None] | None = None  # ends that acquire early
     quick_deadline_ms: int = 0  # see `LeaderSearch.cut_short`
     abandoned: bool = False  # it is pending only so that its effect in this session can be undone
+    is_quiet: bool = False  # nobody waits for it, so a delay is not worth a warning
     data_bytes: int = 0
     data_in_flight: int = 0  # including its own, when it was admitted to the window
     copies_sent: int = 0  # attempts that may have reached a node

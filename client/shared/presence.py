@@ -5,14 +5,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from pathlib import Path
 
-from ...core.wire.commands import Validate, derive_proof
+from ...core.wire.commands import derive_proof
 from ...transport.local.location import Location
 from ...transport.local.session_directory import SessionDirectory
 from ...transport.local.session_files import FOLDER, SessionFile, close_inherited_files, create_local_file
 from ..runtime.engine_log import log_from_engine
 from ..runtime.process import register_fork_hook
-from ..sansio.calls import ignore_result
-from ..sansio.cluster import History
+from ..sansio.cluster_checks import ClusterChecks
 from ..sansio.deaths import DeathReporter
 from ..sansio.protocol import Protocol
 from ..sansio.session import Session
@@ -87,9 +86,9 @@ class SharedPresence(Presence):
         self._directory = directory
         self._wake = wake
         self._reporter = DeathReporter(protocol)
+        self._checks = ClusterChecks(protocol)
         self._scanner: DeathScanner | None = None
         self._cluster = 0
-        self._asked_in: History | None = None
         self._has_started = False
 
     def update(self) -> None:
@@ -98,13 +97,10 @@ class SharedPresence(Presence):
             self._file.withdraw()
         if protocol.closed:
             return
+        self._checks.update()
         if not cluster:
             if protocol.session is not None:
                 self._warn("not every node is newer than 0.9.0; see `lessor status`")
-            elif self._asked_in != protocol.history and not (protocol.state_version or protocol.list_calls()):
-                # Its requests have failed, or met a new cluster. If it stayed idle, it would never start to watch.
-                self._asked_in = protocol.history
-                protocol.call(Validate(1), on_done=ignore_result)  # any key may ask, and it needs no session
             return
         if self._scanner is None or cluster != self._cluster:
             self.close()  # the leases of a replaced cluster are lost, but work may still be running under them

@@ -89,6 +89,8 @@ def _find_oldest_call(protocol: Protocol) -> Call | None:
     upkeep = Renew, RenewMany, Withdraw, BindSession, ReportDeaths
     background = upkeep if protocol.has_queued_claims else (*upkeep, Ping)
     pending = [
-        call for call in protocol.list_calls() if not call.abandoned and not isinstance(call.operation, background)
+        call
+        for call in protocol.list_calls()
+        if not (call.abandoned or call.is_quiet) and not isinstance(call.operation, background)
     ]
     return min(pending, key=lambda call: call.started_ms, default=None)
