@@ -32,6 +32,7 @@ RECOMMENDED = (
     "lessor.spread",
     "lessor.aio.spread",
     "lessor.configure",
+    "lessor.start_watching",
     "lessor.default_client",
     "lessor.aio.default_client",
 )

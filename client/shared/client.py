@@ -61,7 +61,7 @@ class SessionOptions:
         """Omit `session_dir` unless it is set, so that these settings equal those that earlier releases pickled."""
         pairs = {field.name: getattr(self, field.name) for field in fields(self)}
         if (directory := pairs.pop("session_dir")) is not None:
-            pairs["session_dir"] = _resolve_session_dir(directory)
+            pairs["session_dir"] = resolve_session_dir(directory)
         return tuple(pairs.items())
 
 
@@ -111,7 +111,7 @@ class ClientConfig:
         check_flag("auto_ping", auto_ping)
         self.detect_deadlocks = options.detect_deadlocks
         self._auto_ping = auto_ping
-        self._session_dir = _resolve_session_dir(options.session_dir)
+        self._session_dir = resolve_session_dir(options.session_dir)
         self._session_timeout_ms = to_milliseconds(
             options.session_timeout, "session timeout", limits.SESSION_TIMEOUT_MS_MIN, limits.SESSION_TIMEOUT_MS_MAX
         )
@@ -169,7 +169,7 @@ class ClientConfig:
         return protocol
 
 
-def _resolve_session_dir(given: object) -> str:
+def resolve_session_dir(given: object) -> str:
     """Return an absolute path, so that a change of the working directory has no effect, or "" if there is none."""
     path = os.environ.get("LESSOR_SESSION_DIR", "") if given is None else given
     path = os.fspath(path) if isinstance(path, os.PathLike) else path

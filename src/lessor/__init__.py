@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from .actors.embedded import Embedded as Embedded
     from .actors.errors import NodeHung, NodeNotReady
     from .client.access import KeyRight, KeyRule
+    from .client.death_watch import start_watching
     from .client.durations import Duration
     from .client.errors import (
         AcquireCancelled,
@@ -199,6 +200,7 @@ __all__ = [
     "read",
     "recipes",
     "spread",
+    "start_watching",
     "try_lock",
     "units",
     "write",
@@ -212,6 +214,7 @@ _LAZY_IMPORTS = {
     "client.access": "KeyRight KeyRule",
     "client.operations": "Events Namespace Pinned Register RegisterView Semaphore Session Transaction",
     "client.views": "Description Lapse LeaseView",
+    "client.death_watch": "start_watching",
     "client.durations": "Duration",
     "client.errors": (
         "AcquireCancelled AcquireTimeout BadRequest CannotGrow ClientClosed DeadlockDetected DirectoryUnusable "
