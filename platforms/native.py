@@ -5,6 +5,9 @@ blocks inside ZeroMQ stalls all the others. Patching may happen before or after 
 
 Code on our own threads must not call patched functions. Those start a hub on the calling thread, and a daemon thread
 that is inside a hub when the interpreter exits can crash the process.
+
+It must not import a module either, not even through a codec. If the program forked meanwhile, the child would inherit
+that module's import lock, and hang when it needs the module. Import it on the caller's thread beforehand.
 """
 
 import _thread
@@ -38,7 +41,7 @@ close: Final[Callable[[int], None]] = get_original("os", "close")
 read: Final[Callable[[int, int], bytes]] = get_original("os", "read")
 write: Final[Callable[[int, bytes], int]] = get_original("os", "write")
 waitpid: Final[Callable[[int, int], tuple[int, int]]] = get_original("os", "waitpid")
-getaddrinfo: Final[Callable[..., list[Any]]] = get_original("socket", "getaddrinfo")
+_getaddrinfo: Final[Callable[..., list[Any]]] = get_original("socket", "getaddrinfo")
 
 WAIT_S_MAX: Final = 0.25 if sys.platform == "win32" else math.inf
 """The longest that a caller's thread may block at a time. On Windows, Ctrl-C does not interrupt a lock or a poll."""
@@ -52,6 +55,11 @@ class Thread(Protocol):
         ...
 
     def is_alive(self) -> bool: ...
+
+
+def getaddrinfo(host: str, port: int | None, **options: int) -> list[Any]:
+    """Resolve a host. It is passed as bytes where possible, because a string would import the IDNA codec."""
+    return _getaddrinfo(host.encode() if host.isascii() else host, port, **options)
 
 
 def make_poller() -> Any:

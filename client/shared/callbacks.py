@@ -1,13 +1,24 @@
 """Runs user callbacks sequentially. Exceptions are logged and do not propagate."""
 
+import functools
 import inspect
 import logging
 from collections.abc import Callable, Iterable
+from contextlib import suppress
+from importlib import import_module
 
 log = logging.getLogger("lessor.client.shared.notify")
 
 Callbacks = Iterable[Callable[[], object]]
 """Callbacks with their arguments bound. The iterator is advanced only after the previous callback has finished."""
+
+
+@functools.cache
+def import_traceback_modules() -> None:
+    """Import what logging a callback's exception may need, because our threads must not; see `platforms/native.py`."""
+    for name in ("unicodedata", "_suggestions"):
+        with suppress(ImportError):  # it depends on the version of Python
+            import_module(name)
 
 
 def call_safely(callback: Callable[[], object]) -> object:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from ...core.text import format_name
 from ..errors import BadRequest
 from ..warnings import warn_caller
+from .callbacks import import_traceback_modules
 
 if TYPE_CHECKING:
     from .name_function import NameFunction
@@ -47,6 +48,7 @@ def check_callback(callback: Callable[..., object], *, allow_async: bool, argume
             f"the callback {_get_name(callback)} is a coroutine function, which the blocking client cannot run; "
             "pass a plain function, or use lessor.aio"
         )
+    import_traceback_modules()
 
 
 def prepare_decorator(
