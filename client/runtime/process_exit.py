@@ -120,6 +120,29 @@ def register_worker_finalizer() -> None:
         if process is not None and process.current_process()._parent_pid is not None:  # noqa: SLF001 - both libraries have it
             _registered_pids.add(os.getpid())
             import_module(f"{library}.util").Finalize(None, _shutdown_after_threads, exitpriority=FINALIZER_PRIORITY)
+            if library == "billiard":
+                _extend_pool_exit_hook(getattr(process.current_process(), "_target", None))
+
+
+def _extend_pool_exit_hook(worker: Any) -> None:
+    """A worker of billiard's pool, such as a Celery child, skips even the finalizers, and calls only its `on_exit`.
+
+    Celery sends `worker_process_shutdown` from there. A receiver of ours could run before those of the program, which
+    may still need its leases.
+    """
+    pool = sys.modules.get("billiard.pool")
+    if pool is None or not isinstance(worker, pool.Worker):
+        return
+    on_exit = worker.on_exit
+
+    def shut_down_afterwards(pid: int, status: int) -> None:
+        try:
+            if on_exit is not None:
+                on_exit(pid, status)
+        finally:
+            _shutdown_after_threads()
+
+    worker.on_exit = shut_down_afterwards
 
 
 def _shutdown_after_threads() -> None:

@@ -90,6 +90,30 @@ def test_a_forked_child_using_its_parents_client_releases_only_its_own_leases(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("has_thread", [False, True])
+def test_a_celery_child_releases_its_leases_last_unless_a_thread_still_works(
+    observer: lessor.Client, tmp_path: Path, *, has_thread: bool
+) -> None:
+    pytest.importorskip("billiard")
+    program = f"""
+        import billiard.pool, os, threading, lessor
+        def job():
+            global lease
+            lease = lessor.connect(namespace=os.environ["IN"]).acquire("x", ttl=600)
+            if {has_thread}:
+                threading.Thread(target=threading.Event().wait).start()
+        def on_exit(pid, status):  # Celery sends `worker_process_shutdown` from here
+            print("held", lease.held, flush=True)
+        pool = billiard.pool.Pool(1, on_process_exit=on_exit)
+        pool.apply(job)
+        pool.close()
+        pool.join()
+        """
+    assert run(program, observer, tmp_path) == "held True"
+    assert len(observer.leases()) == has_thread
+
+
+@pytest.mark.slow
 def test_threads_that_outlive_the_childs_function_keep_their_leases(observer: lessor.Client, tmp_path: Path) -> None:
     program = """
         import concurrent.futures, multiprocessing, os, threading, time, lessor
