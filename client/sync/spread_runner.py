@@ -9,12 +9,14 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from importlib import import_module
 from typing import Any, Final
 
 from ...core.text import format_name
 from ...platforms import native
 from ..runtime import green, sigterm
 from ..sansio.spread.host import Run, Terms
+from ..shared.callbacks import import_traceback_modules
 from ..shared.functions import ensure_finished
 from ..shared.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, REFRESH_S, SpreadHost
 from ..shared.spread_options import collect_names
@@ -43,6 +45,7 @@ class SpreadRunner(SpreadHost):
         """Take part until told to stop. `function` lists the shards, unless `shards` is the list itself."""
         names = collect_names(shards) if function is None else self._call_list_function(function)
         items = {} if names is _NO_LIST else self._parse_list(names)
+        _import_for_threads()
         self._connection.ensure_running()
         try:
             self._register()
@@ -152,6 +155,13 @@ class SpreadRunner(SpreadHost):
 
 
 _NO_LIST: Final = object()
+
+
+def _import_for_threads() -> None:
+    """Load what the relays, the list and the log would import on first use, which our threads must not do."""
+    import_traceback_modules()
+    import_module("uuid")
+    import_module("...transport.feed_subscriber", __package__)
 
 
 def _start_thread(target: Callable[[], object], name: str) -> None:

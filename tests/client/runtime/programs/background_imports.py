@@ -1,5 +1,6 @@
 """Uses everything that runs on one of lessor's threads, and prints each module that such a thread loads."""
 
+import datetime as dt
 import logging
 import os
 import sys
@@ -27,6 +28,12 @@ def fail(lease):
     raise ValueError("é" + lease.nam)  # for such a line, a traceback needs further modules
 
 
+def follow(shard):
+    if shard.name == dt.date.min:
+        done.set()
+    fail(shard)
+
+
 if sys.argv[1] == "embedded":
     node = lessor.embedded(secure=True, http_port=0)  # it starts while its caller waits
     lessor.configure(node.endpoints, key=node.key)
@@ -40,6 +47,14 @@ logging.getLogger().addHandler(Handler())
 lessor.start_watching()
 
 client = lessor.default_client()
+with client.party("party").announce():
+    (member,) = client.party("party").members()
+    client.break_lease(member.token, "a test")
+    lessor.client.sync.spread_runner.REFRESH_S = 0.01
+    lists, done = [["a"]] * 2 + [[dt.date.min]], threading.Event()
+    lessor.spread("feeds", lambda: lists.pop(0), follow, settle=0, until=done)
+
+has_logged_traceback.clear()
 lease = client.acquire("job", on_lost=fail)
 client.break_lease(lease.token, "a test")
 assert has_logged_traceback.wait(60)
