@@ -47,7 +47,6 @@ class _Slot:
     lease: LeaseRecord | None = None
     run: Run | None = None
     is_stopping: bool = False  # the running handler has been told to stop
-    has_run: bool = False  # under this lease
     awaits_successor: bool = False  # this lease's contention is being watched
     since_ms: int = 0  # when the claim was made, or the handler was started or told to stop
     retry_at_ms: int = 0
@@ -137,7 +136,7 @@ class Shards:
             self._problems.add("claim", f"the lease was refused: {error}; still trying", slot.item.path)
             self._back_off(slot)
         else:
-            slot.has_run = slot.awaits_successor = False
+            slot.awaits_successor = False
             self._host.subscribe(slot.lease, partial(self._on_lease_change, slot))
         self._mark(slot)
 
@@ -218,7 +217,7 @@ class Shards:
             self._due_ms[slot] = slot.retry_at_ms
         elif lease.state is LeaseState.HELD:
             slot.item = self._items[slot.key]
-            slot.run, slot.has_run, slot.since_ms = Run(slot.key, slot.item, lease), True, now_ms
+            slot.run, slot.since_ms = Run(slot.key, slot.item, lease), now_ms
             self._host.start_handler(slot.run)
 
     def _must_give_up(self, slot: _Slot, lease: LeaseRecord) -> bool:
@@ -230,7 +229,7 @@ class Shards:
         if owner == self._terms.replica:
             return False
         # The plan may name a replica that has died, or none at all, so keep working until a successor is in the queue.
-        if not slot.has_run or lease.contended or self._is_crowded:
+        if lease.contended or self._is_crowded:
             return True
         if not slot.awaits_successor:
             slot.awaits_successor = True

@@ -8,7 +8,7 @@ import pytest
 from lessor.client.errors import BadRequest
 from lessor.client.sansio.spread import formats
 from lessor.client.sansio.spread.replica import HAND_OVER_MS
-from lessor.client.sansio.spread.shards import Shards
+from lessor.client.sansio.spread.shards import CLAIMS_AT_ONCE, Shards
 from lessor.core import limits
 from lessor.core.wire.codec import dumps
 from lessor.core.wire.commands import ANY_VERSION, Break, Claim, CreateNamespace, NamespaceConfig, PutRegister
@@ -31,6 +31,19 @@ def hold(fleet, path, mode=Mode.WRITE, data=b""):
     outcome = client.begin(lambda done: client.protocol.acquire(claim, on_done=done))
     fleet.finish(outcome)
     return client, outcome.lease
+
+
+def find_token(fleet, path, process=None):
+    claims = [claim for claim in fleet.claims() if claim.token and claim.resources[0].path == path]
+    return next(claim.token for claim in claims if process is None or claim.holder == process.terms.holder)
+
+
+def break_lease(fleet, path, process):
+    fleet.finish(fleet.client().call(Break(find_token(fleet, path, process), "a test")))
+
+
+def refuse_new_leases(fleet):
+    fleet.finish(fleet.client().call(CreateNamespace("default", NamespaceConfig(ttl_max_ms=10_000))))
 
 
 def list_warnings(fleet, text):
@@ -108,12 +121,22 @@ def test_a_changed_list_starts_and_stops_only_its_difference(fleet):
 
 
 def test_full_replicas_can_swap_shards(fleet):
-    one, other = fleet.add(["a"], capacity=1), fleet.add(["b"], capacity=1)
-    fleet.run(2_000)
-    one.set_list(["a", "c"])
-    other.set_list(["a"])
-    fleet.run(2_000)
-    assert (one.names, other.names) == ({"c"}, {"a"})
+    one, other = fleet.start(2, "ab", capacity=1)
+    swapped = {run.key: taker.terms.replica for giver, taker in ((one, other), (other, one)) for run in giver.runs}
+    before, plan = (one.names, other.names), formats.encode_plan(swapped, swapped)
+    fleet.client().call(PutRegister("default", PATHS.plan, find_token(fleet, PATHS.planner), ANY_VERSION, plan))
+    fleet.run(1_000)
+    assert (other.names, one.names) == before
+
+
+def test_a_large_hand_over_is_paced(fleet):
+    (old,) = fleet.start(1, range(200), stop_ms=50)
+    fleet.add(range(200))
+    fleet.until(lambda: any(old.runs.values()))
+    fleet.run(20)
+    assert sum(old.runs.values()) == CLAIMS_AT_ONCE
+    fleet.run(1_000)
+    assert fleet.loads == [100, 100]
 
 
 @pytest.mark.slow
@@ -193,6 +216,9 @@ def test_a_replica_that_is_cut_off_stops_before_its_successor_starts_and_comes_b
     fleet.run(TTL_MS + 1_000)
     assert fleet.loads == [0, 6, 6]
     victim.is_cut_off = False
+    fleet.until(lambda: "joined the others again" in "".join(victim.warnings))
+    fleet.run(1_000)
+    assert not [run for each in fleet.processes for run in each.runs if run.lease.contended], "by its outdated plan"
     fleet.run(TTL_MS)
     assert (fleet.loads, fleet.running) == ([4, 4, 4], ALL)
 
@@ -210,6 +236,30 @@ def test_after_an_outage_each_shard_runs_where_it_did(fleet, outage_ms):
     processes[1].is_cut_off = False
     fleet.run(TTL_MS + SETTLE_MS)
     assert ([each.names for each in processes], len(fleet.starts) <= 24) == (before, True)
+
+
+def test_after_an_outage_the_planner_waits_for_a_replica_that_is_late(fleet):
+    *_, late = fleet.start(3)
+    before = late.names
+    fleet.depose()
+    fleet.run(2 * TTL_MS)
+    late.is_cut_off = True
+    fleet.elect(2)
+    break_lease(fleet, PATHS.members, late)  # as if its release had arrived, but not yet its new claim
+    fleet.run(SETTLE_MS - 1_000)
+    assert len([claim for claim in fleet.claims() if claim.resources[0].path[1] == "shards"]) == 12, "nobody queues"
+    late.is_cut_off = False
+    fleet.run(TTL_MS)
+    assert late.names == before
+
+
+def test_a_replica_whose_connection_has_closed_is_given_no_shards(fleet):
+    leaver, dead, survivor = fleet.start(3)
+    dead.kill()
+    fleet.service.state.open_sessions.suspect(dead.client.protocol.session_number, fleet.service.state.clock_ms)
+    leaver.leave()
+    fleet.run(1_000)
+    assert len(survivor.names) == 8
 
 
 def test_the_shards_run_again_in_a_cluster_that_has_replaced_the_old_one(fleet):
@@ -314,9 +364,23 @@ def test_a_full_service_is_reported_and_stops_nothing(fleet, monkeypatch):
 
 
 def test_a_refusal_at_the_start_ends_the_replica(fleet):
-    fleet.finish(fleet.client().call(CreateNamespace("default", NamespaceConfig(ttl_max_ms=10_000))))
+    refuse_new_leases(fleet)
     (process,) = fleet.start(1)
     assert (process.has_left, type(process.error), fleet.claims()) == (True, BadRequest, [])
+
+
+def test_a_later_refusal_is_reported_and_stops_nothing(fleet):
+    (planner,) = fleet.start(1, range(6))
+    (other,) = fleet.start(1, range(4))
+    before = planner.names, other.names
+    other.set_list(range(5))
+    refuse_new_leases(fleet)
+    break_lease(fleet, PATHS.list_part(other.terms.replica, 0), other)
+    other.set_list(range(7))
+    fleet.run(3_000)
+    assert ((planner.names, other.names), other.has_left) == (before, False)
+    assert not [claim for claim in fleet.claims() if PATHS.shard(()) == claim.resources[0].path[:2] and not claim.token]
+    assert ["may get no shards" in message for message in fleet.warnings] == [True]
 
 
 def test_a_stranger_in_the_party_is_reported_and_ignored(fleet):
