@@ -9,9 +9,8 @@ from typing import Any, Final
 from ...core.text import format_name
 from ..runtime import sigterm
 from ..sansio.spread.host import Run, Terms
-from ..shared.functions import is_coroutine_function
-from ..shared.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, REFRESH_S, SpreadHost
-from ..shared.spread_options import collect_names
+from ..sansio.spread.problems import Problem
+from ..shared.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, SpreadHost
 from .connection import AsyncConnection
 from .lease import Lease
 from .loop import call_soon, is_current_loop, running_loop
@@ -19,8 +18,6 @@ from .relay import Relay
 from .shard import Shard
 
 POLL_S: Final = 0.05
-
-_NO_LIST: Final = object()
 
 
 class SpreadRunner(SpreadHost):
@@ -32,25 +29,21 @@ class SpreadRunner(SpreadHost):
         super().__init__(connection, terms, Lease)
         self._handler = handler
         self._loop = running_loop()
-        self._handlers: dict[Run, asyncio.Task[None]] = {}
-        self._helpers: set[asyncio.Task[None]] = set()
+        self._handlers: dict[Run, asyncio.Task[Problem | None]] = {}
+        self._helpers: set[asyncio.Task[Any]] = set()
         self._member_relay: Relay | None = None
         self._wakeup = asyncio.Event()
 
     async def run(self, shards: object, function: Callable[[], Any] | None, until: asyncio.Event | None) -> None:
         """Take part until told to stop. `function` lists the shards, unless `shards` is the list itself."""
-        names = collect_names(shards) if function is None else await self._call_list_function(function)
-        items = {} if names is _NO_LIST else self._parse_list(names)
-        assert items is not None
+        self._prepare(shards, function and partial(self._call_from_thread, function))
         self._connection.ensure_running()
         relay = self._make_relay(self._terms.paths.plan, PLAN_EVENTS, self._replica.on_plan_changed)
         try:
             self._register()
             sigterm.add(self)
-            self._tell(partial(self._replica.set_items, items))
+            self._join_replicas()
             self._start_helper(relay.run())
-            if function is not None:
-                self._start_helper(self._refresh_list(function))
             if until is not None:
                 self._start_helper(self._leave_when(until))
             cancellation = await self._wait_until_over()
@@ -122,23 +115,25 @@ class SpreadRunner(SpreadHost):
         self._handlers[run] = task
         task.add_done_callback(partial(self._on_handler_done, run))
 
-    async def _call_handler(self, run: Run, shard: Shard) -> None:
+    async def _call_handler(self, run: Run, shard: Shard) -> Problem | None:
         if not self._begin_handler(run):
-            return
+            return None
         try:
             await self._handler(shard)
         except asyncio.CancelledError as error:
-            task = asyncio.current_task()
-            if not shard.active or not (task and task.cancelling()):  # otherwise the whole loop is shutting down
-                self._log_end(run, error if shard.active else None)
+            if not shard.active:
+                return self._log_end(run, None)
+            is_shutdown = (
+                task := asyncio.current_task()
+            ) and task.cancelling()  # as when `asyncio.run` cancels every task
+            return None if is_shutdown else self._log_end(run, error)
         except Exception as error:  # noqa: BLE001 - it is restarted
-            self._log_end(run, error)
-        else:
-            self._log_end(run, None)
+            return self._log_end(run, error)
+        return self._log_end(run, None)
 
-    def _on_handler_done(self, run: Run, _task: "asyncio.Task[None]") -> None:
+    def _on_handler_done(self, run: Run, task: "asyncio.Task[Problem | None]") -> None:
         del self._handlers[run]
-        self._end_handler(run)
+        self._end_handler(run, None if task.cancelled() or task.exception() else task.result())
 
     def _cancel(self, run: Run) -> None:
         if (task := self._handlers.get(run)) is None:
@@ -171,19 +166,16 @@ class SpreadRunner(SpreadHost):
         await until.wait()
         self.leave()
 
-    async def _refresh_list(self, function: Callable[[], Any]) -> None:
-        while True:
-            await asyncio.sleep(REFRESH_S)
-            if (names := await self._call_list_function(function)) is not _NO_LIST:
-                self._update_list(names)
+    def _call_from_thread(self, function: Callable[[], Any]) -> object:
+        """Call the list's function in its thread. If that returns a coroutine, wait while the loop runs it."""
+        result = function()
+        if inspect.iscoroutine(result):
+            return asyncio.run_coroutine_threadsafe(self._await_as_helper(result), self._loop).result()
+        return result
 
-    async def _call_list_function(self, function: Callable[[], Any]) -> object:
-        """A plain function runs in a thread, since it usually queries a database."""
-        try:
-            if is_coroutine_function(function):
-                return collect_names(await function())
-            names = await asyncio.to_thread(lambda: collect_names(function()))
-            return collect_names(await names) if inspect.iscoroutine(names) else names  # a lambda hides that
-        except Exception as error:  # noqa: BLE001 - its database may be down
-            self._log_list_failure(error)
-            return _NO_LIST
+    async def _await_as_helper(self, coroutine: Coroutine[Any, Any, object]) -> object:
+        task = asyncio.current_task()
+        assert task is not None
+        self._helpers.add(task)
+        task.add_done_callback(self._helpers.discard)
+        return await coroutine

@@ -1,27 +1,29 @@
 """What both APIs do to run a replica of `spread`: pass events to it, carry out its decisions, and log."""
 
 import logging
+import threading
 from collections.abc import Callable
 from contextvars import ContextVar, copy_context
 from functools import partial
+from importlib import import_module
 from typing import Any, Final
 
 from ...core.text import format_name
 from ...core.wire.events import DATA_CHANGED, DELETED, OWNERS_CHANGED
-from ..errors import BadRequest, ClientClosed, LessorError, LockMisused
+from ..errors import ClientClosed, LeaseLost, LessorError, LockMisused, NotHeldError, Unavailable
 from ..runtime import green
 from ..sansio.records import LeaseRecord
 from ..sansio.spread.formats import Key
 from ..sansio.spread.host import Item, Run, Terms
+from ..sansio.spread.problems import Problem
 from ..sansio.spread.replica import Replica
 from ..states import LeaseState
+from .callbacks import import_traceback_modules
 from .connection import BaseConnection
 from .lease import BaseLease
 from .notify import LeaseNotifier, run_inline
-from .spread_options import parse_items
-
-REFRESH_S: Final = 5.0
-"""How often the function that lists the shards is called."""
+from .shard_list import ShardList
+from .spread_options import collect_names, parse_items
 
 CHECK_S: Final = 1.0
 """How often a spread checks that its client has not failed, since that client could no longer report it."""
@@ -80,9 +82,9 @@ class SpreadHost:
         self._replica = Replica(self._protocol, terms, self)
         self._shards: dict[Run, BaseShard] = {}  # those whose handlers have not ended
         self._has_left = False
-        self._error: LessorError | None = None
-        self._names: object = None  # the list that the replica has
-        self._list_problem = ""
+        self._error: BaseException | None = None
+        self._list: ShardList | None = None
+        self._items: dict[Key, Item] = {}  # if the list is fixed
 
     # --- from any thread ---------------------------------------------------------------------------------------------
 
@@ -120,7 +122,7 @@ class SpreadHost:
         self._defer(partial(log.warning, "spread %s: %s", self._label, message))
 
     def finish(self, error: LessorError | None) -> None:
-        self._error = error
+        self._error = self._error or error
         self._defer(partial(setattr, self, "_has_left", True))
 
     # --- for subclasses ----------------------------------------------------------------------------------------------
@@ -142,6 +144,35 @@ class SpreadHost:
     def _set_member_watch(self, *, is_wanted: bool) -> None:
         raise NotImplementedError
 
+    def _prepare(self, shards: object, function: Callable[[], object] | None) -> None:
+        """Check the list, unless `function` is to provide it. Call this in the caller's thread."""
+        if function is None:
+            self._items = parse_items(collect_names(shards), self._terms.paths)
+        else:
+            self._list = ShardList(function, self._terms.paths, ended=self.ended)
+        # Our threads would import these on first use, and a child that is forked meanwhile could hang.
+        import_traceback_modules()
+        import_module("uuid")
+        import_module("...transport.feed_subscriber", __package__)
+
+    def _join_replicas(self) -> None:
+        """Give the replica its list, now or when the function has returned it."""
+        if self._list is None:
+            self._set_items(self._items)
+        else:
+            follow = partial(self._context.copy().run, self._list.follow, self._set_items, self._fail)
+            start_thread(follow, "lessor-spread-list")
+
+    def _set_items(self, items: dict[Key, Item]) -> None:
+        if not items:
+            self.warn("the list of shards is empty, so this replica runs none")
+        self._tell(partial(self._replica.set_items, items))
+
+    def _fail(self, error: BaseException) -> None:
+        """Stop the handlers, and then raise the error in the caller."""
+        self._error = self._error or error
+        self.leave(at_once=True)
+
     def _register(self) -> None:
         """Make the client wait for this spread before it closes, or raise if it has begun to close."""
         self._connection.spreads.add(self)
@@ -154,6 +185,8 @@ class SpreadHost:
 
     def _is_over(self) -> bool:
         """Return whether the spread has ended. If the client has failed, stop the handlers without the replica."""
+        if self._list is not None:
+            self._list.warn_if_slow()
         if self._protocol.closed and not self._has_left:
             self._has_left = True
             self._error = ClientClosed(f"spread {self._label} has ended, because its client has failed or was closed")
@@ -169,45 +202,25 @@ class SpreadHost:
         log.info("spread %s: starting shard %s with token %d", self._label, format_name(run.item.path), run.lease.token)
         return True
 
-    def _log_end(self, run: Run, error: BaseException | None) -> None:
+    def _log_end(self, run: Run, error: BaseException | None) -> Problem | None:
+        """Log how a handler has ended, or return the problem if it is one that all shards tend to have at once."""
         name, is_active = format_name(run.item.path), self._shards[run].active
-        if error is not None and (is_active or not isinstance(error, ClientClosed)):
+        if error is None and is_active:
+            return "return", "the handler returned while `shard.active` was true, and will be restarted"
+        if error is None or (isinstance(error, ClientClosed) and not is_active):
+            log.info("spread %s: stopped shard %s", self._label, name)
+        elif isinstance(error, Unavailable | LeaseLost | NotHeldError) and not is_active:
+            return "outage", f"a request to lessor failed while the handler was stopping: {error}"
+        else:
             outcome = "; it will be restarted" if is_active else " while it was stopping"
             log.error("spread %s: the handler of shard %s failed%s", self._label, name, outcome, exc_info=error)
-        elif is_active:
-            message = "spread %s: the handler of shard %s returned while `shard.active` was true; it will be restarted"
-            log.warning(message, self._label, name)
-        else:
-            log.info("spread %s: stopped shard %s", self._label, name)
+        return None
 
-    def _end_handler(self, run: Run, failure: str = "") -> None:
+    def _end_handler(self, run: Run, problem: Problem | None) -> None:
         del self._shards[run]
-        self._tell(partial(self._replica.on_handler_ended, run, failure))
+        self._tell(partial(self._replica.on_handler_ended, run, problem))
 
-    def _parse_list(self, names: object) -> dict[Key, Item] | None:
-        """Return the items if the list has changed, or raise BadRequest if it is invalid."""
-        if isinstance(names, list) and names == self._names:
-            return None
-        items = parse_items(names, self._terms.paths)
-        self._names = names
-        return items
 
-    def _update_list(self, names: object) -> None:
-        """Pass on a later result of the list's function. If it is invalid, the last list stays."""
-        try:
-            items = self._parse_list(names)
-        except BadRequest as error:
-            self._log_list_failure(error, with_traceback=False)
-            return
-        if self._list_problem:
-            self._list_problem = ""
-            log.warning("spread %s: the shards can be listed again", self._label)
-        if items is not None:
-            self._tell(partial(self._replica.set_items, items))
-
-    def _log_list_failure(self, error: Exception, *, with_traceback: bool = True) -> None:
-        if (problem := f"{type(error).__name__}: {error}") != self._list_problem:
-            self._list_problem = problem
-            effect = "this replica has none yet" if self._names is None else "the last list stays"
-            message = "spread %s: cannot list the shards, so %s: %s"
-            log.error(message, self._label, effect, problem, exc_info=error if with_traceback else None)
+def start_thread(target: Callable[[], object], name: str) -> None:
+    """Start a daemon. Under gevent it is a greenlet, which is what user code with patched sockets needs."""
+    threading.Thread(target=target, name=name, daemon=True).start()

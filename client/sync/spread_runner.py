@@ -9,17 +9,15 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from importlib import import_module
 from typing import Any, Final
 
 from ...core.text import format_name
 from ...platforms import native
 from ..runtime import green, sigterm
+from ..runtime.task_ids import running_loop_id
 from ..sansio.spread.host import Run, Terms
-from ..shared.callbacks import import_traceback_modules
 from ..shared.functions import ensure_finished
-from ..shared.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, REFRESH_S, SpreadHost
-from ..shared.spread_options import collect_names
+from ..shared.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, SpreadHost, log, start_thread
 from .connection import BlockingConnection
 from .lease import Lease
 from .relay import Relay
@@ -39,18 +37,17 @@ class SpreadRunner(SpreadHost):
         self._wakeup = green.Event()
         self._member_relay: Relay | None = None
         self._ownership = native.allocate_lock()  # whoever takes it, the supervisor or the caller, must unregister
-        self._failure: BaseException | None = None
 
     def run(self, shards: object, function: Callable[[], Any] | None, until: threading.Event | None) -> None:
         """Take part until told to stop. `function` lists the shards, unless `shards` is the list itself."""
-        names = collect_names(shards) if function is None else self._call_list_function(function)
-        items = {} if names is _NO_LIST else self._parse_list(names)
-        _import_for_threads()
+        self._prepare(shards, function)
+        if running_loop_id() is not None:
+            log.warning("lessor.spread blocks this thread's event loop; in a coroutine, use lessor.aio.spread")
         self._connection.ensure_running()
         try:
             self._register()
             sigterm.add(self)
-            _start_thread(partial(self._supervise, items, function), "lessor-spread")
+            start_thread(self._supervise, "lessor-spread")
             while not (until is not None and until.is_set()) and not self.ended.wait(POLL_S):
                 pass
         finally:
@@ -65,8 +62,8 @@ class SpreadRunner(SpreadHost):
             while not sigterm.can_exit():
                 green.sleep(POLL_S)
             sigterm.exit_once()
-        if (error := self._failure or self._error) is not None:
-            raise error
+        if self._error is not None:
+            raise self._error
 
     def _tell(self, step: Callable[[], object]) -> None:
         if not self._protocol.closed and self._protocol is self._connection.protocol:  # a handler may have forked
@@ -82,11 +79,11 @@ class SpreadRunner(SpreadHost):
 
     # --- the supervisor ----------------------------------------------------------------------------------------------
 
-    def _supervise(self, items: Any, function: Callable[[], Any] | None) -> None:
+    def _supervise(self) -> None:
         if not self._ownership.acquire(blocking=False):
             return  # the caller was interrupted first
         relay = self._make_relay(self._terms.paths.plan, PLAN_EVENTS, self._replica.on_plan_changed)
-        self._actions.appendleft(partial(self._start, relay, items, function))
+        self._actions.extendleft([self._join_replicas, partial(start_thread, relay.run, "lessor-spread-plan")])
         try:
             while self._actions or not self._is_over():
                 if not self._actions:
@@ -96,18 +93,11 @@ class SpreadRunner(SpreadHost):
                 try:
                     self._actions.popleft()()
                 except Exception as error:  # noqa: BLE001 - raised in the caller, once the handlers have stopped
-                    self._failure = self._failure or error
-                    self.leave(at_once=True)
+                    self._fail(error)
             relay.close()
             self._set_member_watch(is_wanted=False)
         finally:
             self._unregister()
-
-    def _start(self, relay: Relay, items: Any, function: Callable[[], Any] | None) -> None:
-        self._tell(partial(self._replica.set_items, items))
-        _start_thread(relay.run, "lessor-spread-plan")
-        if function is not None:
-            _start_thread(partial(self._context.copy().run, self._refresh_list, function), "lessor-spread-list")
 
     def _make_relay(self, path: tuple[str, ...], kinds: tuple[str, ...], step: Callable[[], None]) -> Relay:
         return Relay(self._connection, self._terms.namespace, path, kinds, partial(self._tell, step))
@@ -120,50 +110,24 @@ class SpreadRunner(SpreadHost):
             relay = self._make_relay(self._terms.paths.members, MEMBER_EVENTS, self._replica.on_members_changed)
             self._member_relay = relay
             with suppress(RuntimeError):  # without a thread, the planner still polls
-                _start_thread(relay.run, "lessor-spread-members")
+                start_thread(relay.run, "lessor-spread-members")
 
     def _launch(self, run: Run, shard: Shard) -> None:
         call = partial(self._context.copy().run, self._call_handler, run, shard)
         try:
-            _start_thread(call, f"shard {format_name(run.item.path)}")
+            start_thread(call, f"shard {format_name(run.item.path)}")
         except (RuntimeError, MemoryError) as error:
-            self._end_handler(run, f"{error!r}; set a `capacity`, or use lessor.aio.spread")
-
-    # --- other threads -----------------------------------------------------------------------------------------------
+            text = f"the handler cannot start: {error!r}; set a `capacity`, or use lessor.aio.spread; still trying"
+            self._end_handler(run, ("start", text))
 
     def _call_handler(self, run: Run, shard: Shard) -> None:
+        """The body of a handler's thread."""
+        problem = None
         try:
             if self._begin_handler(run):
                 ensure_finished(self._handler, self._handler(shard))
-                self._log_end(run, None)
+                problem = self._log_end(run, None)
         except BaseException as error:  # noqa: BLE001 - even SystemExit would end only this thread, and in silence
-            self._log_end(run, error)
+            problem = self._log_end(run, error)
         finally:
-            self._end_handler(run)
-
-    def _refresh_list(self, function: Callable[[], Any]) -> None:
-        while not self.ended.wait(REFRESH_S):
-            if (names := self._call_list_function(function)) is not _NO_LIST:
-                self._update_list(names)
-
-    def _call_list_function(self, function: Callable[[], Any]) -> object:
-        try:
-            return collect_names(function())
-        except Exception as error:  # noqa: BLE001 - its database may be down
-            self._log_list_failure(error)
-            return _NO_LIST
-
-
-_NO_LIST: Final = object()
-
-
-def _import_for_threads() -> None:
-    """Load what the relays, the list and the log would import on first use, which our threads must not do."""
-    import_traceback_modules()
-    import_module("uuid")
-    import_module("...transport.feed_subscriber", __package__)
-
-
-def _start_thread(target: Callable[[], object], name: str) -> None:
-    """Under gevent this starts a greenlet, which is what a handler that uses patched sockets needs."""
-    threading.Thread(target=target, name=name, daemon=True).start()
+            self._end_handler(run, problem)

@@ -1,7 +1,7 @@
 """Reports what goes wrong in a replica. One cause can affect 10,000 shards, and last for hours."""
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeAlias
 
 from ....core.text import format_name
 from ..alarm import Alarm
@@ -16,6 +16,9 @@ REPEAT_MS: Final = 30_000
 NAMES_MAX: Final = 10
 """How many shards a warning names. It counts the others."""
 
+Problem: TypeAlias = tuple[str, str]
+"""The kind of a problem, and its text."""
+
 
 class Problems:
     """Merges and paces warnings. A `kind` is a constant, and the text is that of its latest occurrence."""
@@ -29,6 +32,8 @@ class Problems:
 
     def add(self, kind: str, text: str, shard: tuple[str, ...] | None = None) -> None:
         """Report a problem. If it concerns a shard, `text` continues the list of the affected ones."""
+        if shard is None and self._protocol.now_ms < self._next_ms.get(kind, 0):
+            return  # if it lasts, it will be added again, and otherwise a late warning would be false
         if kind not in self._pending:
             self._next_ms[kind] = max(self._next_ms.get(kind, 0), self._protocol.now_ms + GATHER_MS)
             self._alarm.set(self._next_ms[kind])
@@ -36,6 +41,15 @@ class Problems:
         if shard is not None:
             shards[shard] = None
         self._pending[kind] = text, shards
+
+    def discard(self, kinds: tuple[str, ...], shard: tuple[str, ...]) -> None:
+        """Withdraw the warnings that have yet to be logged about a shard, because those problems are over."""
+        for kind in kinds:
+            if kind in self._pending:
+                _, shards = self._pending[kind]
+                shards.pop(shard, None)
+                if not shards:
+                    del self._pending[kind]
 
     def clear(self) -> None:
         self._pending.clear()

@@ -17,7 +17,7 @@ from . import formats
 from .formats import NO_PLAN, Key, MemberData, NewerFormat, Phase
 from .host import Host, Item, Run, Terms
 from .planner import Planner
-from .problems import Problems
+from .problems import Problem, Problems
 from .shards import Shards
 
 HAND_OVER_MS: Final = 5_000
@@ -84,9 +84,8 @@ class Replica:
     def on_members_changed(self) -> None:
         self._planner.plan_soon()
 
-    def on_handler_ended(self, run: Run, failure: str = "") -> None:
-        """Note that a handler has ended, or that it could not start because of `failure`."""
-        self._shards.on_handler_ended(run, failure)
+    def on_handler_ended(self, run: Run, problem: Problem | None = None) -> None:
+        self._shards.on_handler_ended(run, problem)
 
     # --- membership --------------------------------------------------------------------------------------------------
 

@@ -21,7 +21,7 @@ from ..records import Acquire, AcquireResult, LeaseRecord
 from ..standing_claim import RELEASE_TIMEOUT_MS
 from .formats import NO_PLAN, Key, Plan
 from .host import Host, Item, Run, Terms
-from .problems import REPEAT_MS, Problems
+from .problems import REPEAT_MS, Problem, Problems
 
 CLAIMS_AT_ONCE: Final = 64
 """A claim makes the old owner stop, so a large hand-over is paced to keep each shard idle only briefly."""
@@ -32,6 +32,9 @@ SWEEP_MS: Final = 250
 RETRY_MS_MIN: Final = 1_000
 RETRY_MS_MAX: Final = 30_000
 """The delay after a handler has ended unasked or a claim was refused. It doubles, until a run outlasts the maximum."""
+
+REFUSAL_SPACING_MS: Final = 10
+"""After a refused claim, the delay grows only to this much for each of the replica's shards."""
 
 PATIENCE_MS: Final = 10_000
 """How long a handler may take to stop, or a lease to be granted, without a warning."""
@@ -100,12 +103,13 @@ class Shards:
         self._is_leaving, self._is_closing = True, self._is_closing or at_once
         self._review_all()
 
-    def on_handler_ended(self, run: Run, failure: str = "") -> None:
-        """Note that a handler has ended, or that it could not start because of `failure`."""
+    def on_handler_ended(self, run: Run, problem: Problem | None) -> None:
+        """Note that a handler has ended or could not start, and report the problem if there is one."""
         slot, now_ms = self._slots[run.key], self._protocol.now_ms
         assert slot.run is run
-        if failure:
-            self._problems.add("start", f"the handler cannot start: {failure}; still trying", slot.item.path)
+        self._problems.discard(("stop", "overlap"), slot.item.path)
+        if problem is not None:
+            self._problems.add(*problem, slot.item.path)
         if not slot.is_stopping:
             if now_ms - slot.since_ms > RETRY_MS_MAX:
                 slot.retry_ms = RETRY_MS_MIN
@@ -134,8 +138,10 @@ class Shards:
         except LessorError as error:
             self._occupied -= 1
             self._problems.add("claim", f"the lease was refused: {error}; still trying", slot.item.path)
-            self._back_off(slot)
+            # The shard is idle, so notice soon when there is room, but keep the rate of all the retries low.
+            self._back_off(slot, max(2 * RETRY_MS_MIN, REFUSAL_SPACING_MS * len(self._slots)))
         else:
+            self._problems.discard(("claim", "wait"), slot.item.path)
             slot.awaits_successor = False
             self._host.subscribe(slot.lease, partial(self._on_lease_change, slot))
         self._mark(slot)
@@ -289,11 +295,12 @@ class Shards:
 
     def _forget(self, slot: _Slot) -> None:
         del self._slots[slot.key]
+        self._problems.discard(("claim", "wait"), slot.item.path)
         if slot.acquire is not None:
             self._occupied -= 1
             self._recent_claims.pop(slot, None)
             self._protocol.abandon(slot.acquire)
 
-    def _back_off(self, slot: _Slot) -> None:
-        slot.retry_at_ms = self._protocol.now_ms + slot.retry_ms
+    def _back_off(self, slot: _Slot, longest_ms: int = RETRY_MS_MAX) -> None:
+        slot.retry_at_ms = self._protocol.now_ms + min(slot.retry_ms, longest_ms)
         slot.retry_ms = min(2 * slot.retry_ms, RETRY_MS_MAX)

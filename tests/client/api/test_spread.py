@@ -183,6 +183,7 @@ def test_a_handler_that_raises_exits_or_returns_is_logged_and_restarted(client, 
     def follow(shard):
         tokens.append((shard.lease.token, variable.get()))
         if not endings:
+            until(lambda: "returned while" in caplog.text, "the warning")
             done.set()
             shard.sleep()
         elif error := endings.pop(0):
@@ -202,15 +203,15 @@ def test_a_thread_that_cannot_start_is_logged_and_tried_again(start, running, mo
             raise RuntimeError("can't start new thread")
         real(target, name)
 
-    real = spread_runner._start_thread
-    monkeypatch.setattr(spread_runner, "_start_thread", start_thread)
+    real = spread_runner.start_thread
+    monkeypatch.setattr(spread_runner, "start_thread", start_thread)
     start(lessor, ["a"])
     wait_for_loads(running, 1)
     assert "shard 'a': the handler cannot start" in caplog.text
 
 
 def test_the_last_list_stays_while_its_function_fails(start, running, api, monkeypatch, caplog):
-    monkeypatch.setattr(f"lessor.client.{'sync' if api is lessor else 'aio'}.spread_runner.REFRESH_S", 0.01)
+    monkeypatch.setattr("lessor.client.shared.shard_list.REFRESH_S", 0.01)
     results = [OSError("no database")]
 
     def list_feeds():
@@ -228,6 +229,21 @@ def test_the_last_list_stays_while_its_function_fails(start, running, api, monke
     results.append(["b", "c"])
     until(lambda: set(running.copy()) == {"b", "c"}, "the new list")
     assert (len(replica.starts), caplog.text.count("cannot list the shards")) == (3, 3)
+
+
+def test_a_list_function_that_hangs_or_returns_nothing_is_logged(start, api, monkeypatch, caplog):
+    monkeypatch.setattr("lessor.client.shared.shard_list.SLOW_MS", 0)
+    monkeypatch.setattr(f"lessor.client.{'sync' if api is lessor else 'aio'}.spread_runner.CHECK_S", 0.01)
+    may_return = threading.Event()
+
+    def list_feeds():
+        may_return.wait(60)
+        return []
+
+    start(api, list_feeds if api is lessor else lambda: asyncio.to_thread(list_feeds))
+    until(lambda: "has not returned, so this replica has none yet" in caplog.text, "the warning")
+    may_return.set()
+    until(lambda: "the list of shards is empty" in caplog.text, "the warning")
 
 
 def test_a_client_that_fails_stops_the_handlers_and_raises(client):
@@ -290,12 +306,16 @@ def generator(shard):
         ({"until": 60}, "event"),
     ],
 )
-def test_bad_arguments_are_refused_before_any_request(api, change, message):
+def test_bad_arguments_are_refused(node, client, api, change, message):
     handler = coroutine if api is lessor.aio else print
     arguments = {"name": "feeds", "shards": range(3), "handler": handler} | change
-    client = api.connect("tcp://127.0.0.1:1")
+
+    async def main():
+        async with lessor.aio.connect(node.endpoints) as own:
+            await own.spread(**arguments)
+
     with pytest.raises(BadRequest, match=message):
-        asyncio.run(client.spread(**arguments))
+        asyncio.run(main()) if api is lessor.aio else client.spread(**arguments)
 
 
 def test_the_wrong_api_is_named():

@@ -67,7 +67,7 @@ class Process:
 
     def start_handler(self, run):
         if self.start_failure:
-            self.later(0, self.replica.on_handler_ended, run, self.start_failure)
+            self.later(0, self.replica.on_handler_ended, run, ("start", self.start_failure))
             return
         fleet, name = self.fleet, run.item.name
         assert self.client.holds(run.lease)

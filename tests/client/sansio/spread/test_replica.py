@@ -182,7 +182,7 @@ def test_handlers_that_cannot_start_share_one_warning_and_are_tried_again(fleet)
     process.start_failure = "no threads"
     fleet.run(5_000)
     (warning,) = process.warnings
-    assert "and 2 more: the handler cannot start: no threads" in warning
+    assert "and 2 more: no threads" in warning
     process.start_failure = ""
     fleet.run(10_000)
     assert fleet.running == ALL
@@ -359,8 +359,11 @@ def test_a_full_service_is_reported_and_stops_nothing(fleet, monkeypatch):
         assert (fleet.running, Counter(fleet.starts)) == (ALL, ALL)
         assert list_warnings(fleet, "the lease was refused")
         assert "may get no shards" in other.warnings[0]
+    logged = fleet.warnings
+    fleet.run(2_500)
+    assert len(fleet.running) == 14
     fleet.run(2 * TTL_MS)
-    assert fleet.loads == [7, 7]
+    assert (fleet.loads, list_warnings(fleet, "still trying")) == ([7, 7], [it for it in logged if "trying" in it])
 
 
 def test_a_refusal_at_the_start_ends_the_replica(fleet):

@@ -1,0 +1,86 @@
+"""Calls the function that lists the shards of a spread, and keeps the last valid list if it fails."""
+
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from ...core.text import format_name
+from ..clock import now_ms
+from ..errors import BadRequest
+from ..runtime import green
+from ..sansio.spread.formats import Key, Paths
+from ..sansio.spread.host import Item
+from .spread_options import collect_names, parse_items
+
+REFRESH_S: Final = 5.0
+"""How long after one call of the function the next one begins."""
+
+SLOW_MS: Final = 15_000
+"""How long a call may take without a warning."""
+
+REPEAT_MS: Final = 60_000
+"""How often a failure that has not changed is logged again."""
+
+log = logging.getLogger("lessor.client.spread")
+
+
+class ShardList:
+    """`follow` runs in a thread of its own, so a function that blocks holds up nothing else, not even the exit."""
+
+    def __init__(self, function: Callable[[], object], paths: Paths, *, ended: green.Event) -> None:
+        self._function = function
+        self._paths = paths
+        self._ended = ended
+        self._label = format_name(paths.root)
+        self._names: object = None  # the last valid list
+        self._warn_at_ms: int | None = None  # while a call is in progress
+        self._problem, self._logged_at_ms = "", 0
+
+    def follow(self, on_change: Callable[[dict[Key, Item]], None], on_refusal: Callable[[BadRequest], None]) -> None:
+        """Pass on each new list until the spread has ended, or the error if the first list is invalid."""
+        while not self._ended.is_set():
+            self._warn_at_ms = now_ms() + SLOW_MS
+            try:
+                names = collect_names(self._function())
+            except BaseException as error:  # noqa: BLE001 - even SystemExit would end only this thread, and in silence
+                self._log_failure(error, with_traceback=True)
+            else:
+                try:
+                    self._update(names, on_change)
+                except BadRequest as error:
+                    if self._names is None:
+                        on_refusal(error)
+                        return
+                    self._log_failure(error, with_traceback=False)
+            self._warn_at_ms = None
+            self._ended.wait(REFRESH_S)
+
+    def warn_if_slow(self) -> None:
+        """Call this regularly from another thread."""
+        if (warn_at_ms := self._warn_at_ms) is not None and now_ms() >= warn_at_ms:
+            self._problem = self._problem or "slow"
+            self._warn_at_ms = now_ms() + REPEAT_MS
+            message = "spread %s: the function that lists the shards has not returned, so %s; give it a timeout"
+            log.warning(message, self._label, self._effect)
+
+    @property
+    def _effect(self) -> str:
+        return "this replica has none yet" if self._names is None else "the last list stays"
+
+    def _update(self, names: object, on_change: Callable[[dict[Key, Item]], None]) -> None:
+        if self._names is None or not isinstance(names, list) or names != self._names:
+            on_change(parse_items(names, self._paths))
+            self._names = names
+        if self._problem:
+            self._problem = ""
+            log.warning("spread %s: the shards can be listed again", self._label)
+
+    def _log_failure(self, error: BaseException, *, with_traceback: bool) -> None:
+        problem = f"{type(error).__name__}: {error}"
+        is_new = problem != self._problem
+        if (is_new or now_ms() >= self._logged_at_ms + REPEAT_MS) and not self._ended.is_set():
+            self._problem, self._logged_at_ms = problem, now_ms()
+            message = "spread %s: cannot list the shards, so %s: %s"
+            log.error(
+                message, self._label, self._effect, problem, exc_info=error if with_traceback and is_new else None
+            )
