@@ -4,7 +4,7 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from ...core.text import format_name
 from ..runtime import sigterm
@@ -17,7 +17,10 @@ from .loop import call_soon, is_current_loop, running_loop
 from .relay import Relay
 from .shard import Shard
 
+T = TypeVar("T")
+
 POLL_S: Final = 0.05
+"""How often to check on spreads that run in other threads."""
 
 
 class SpreadRunner(SpreadHost):
@@ -32,6 +35,7 @@ class SpreadRunner(SpreadHost):
         self._handlers: dict[Run, asyncio.Task[Problem | None]] = {}
         self._helpers: set[asyncio.Task[Any]] = set()
         self._member_relay: Relay | None = None
+        self._plan_task: asyncio.Task[None] | None = None
         self._wakeup = asyncio.Event()
 
     async def run(self, shards: object, function: Callable[[], Any] | None, until: asyncio.Event | None) -> None:
@@ -43,7 +47,7 @@ class SpreadRunner(SpreadHost):
             self._register()
             sigterm.add(self)
             self._join_replicas()
-            self._start_helper(relay.run())
+            self._plan_task = self._start_helper(relay.run())
             if until is not None:
                 self._start_helper(self._leave_when(until))
             cancellation = await self._wait_until_over()
@@ -87,8 +91,21 @@ class SpreadRunner(SpreadHost):
             pass
 
     def stop_handler(self, run: Run) -> None:
+        """Cancel first. A handler that had been woken, or had seen `active` turn false, would be in its cleanup."""
+        if not is_current_loop(self._loop):
+            self._defer(partial(self.stop_handler, run))
+            return
+        if (task := self._handlers.get(run)) is not None and not (self._is_loop_ending and task.cancelling()):
+            task.cancel()
         super().stop_handler(run)
-        self._defer(partial(self._cancel, run))
+
+    @property
+    def _is_loop_ending(self) -> bool:
+        """Whether all tasks have been cancelled, as at the end of `asyncio.run`.
+
+        A handler's own count of cancellations cannot tell, since a timeout or a failed task group raises it too.
+        """
+        return self._plan_task is not None and self._plan_task.cancelling() > 0
 
     def _tell(self, step: Callable[[], object]) -> None:
         self._defer(partial(self._run_step, step))
@@ -123,10 +140,7 @@ class SpreadRunner(SpreadHost):
         except asyncio.CancelledError as error:
             if not shard.active:
                 return self._log_end(run, None)
-            is_shutdown = (
-                task := asyncio.current_task()
-            ) and task.cancelling()  # as when `asyncio.run` cancels every task
-            return None if is_shutdown else self._log_end(run, error)
+            return None if self._is_loop_ending else self._log_end(run, error)
         except Exception as error:  # noqa: BLE001 - it is restarted
             return self._log_end(run, error)
         return self._log_end(run, None)
@@ -135,20 +149,13 @@ class SpreadRunner(SpreadHost):
         del self._handlers[run]
         self._end_handler(run, None if task.cancelled() or task.exception() else task.result())
 
-    def _cancel(self, run: Run) -> None:
-        if (task := self._handlers.get(run)) is None:
-            return
-        if task.cancelling():  # a second cancellation would cut short its cleanup, but a timeout may undo the first
-            self._loop.call_later(POLL_S, self._cancel, run)
-        else:
-            task.cancel()
-
     # --- other tasks -------------------------------------------------------------------------------------------------
 
-    def _start_helper(self, coroutine: Coroutine[Any, Any, None]) -> None:
+    def _start_helper(self, coroutine: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
         task = self._loop.create_task(coroutine, name="lessor-spread", context=self._context.copy())
         self._helpers.add(task)
         task.add_done_callback(self._helpers.discard)
+        return task
 
     def _make_relay(self, path: tuple[str, ...], kinds: tuple[str, ...], step: Callable[[], None]) -> Relay:
         return Relay(self._connection, self._terms.namespace, path, kinds, partial(self._tell, step))
@@ -174,8 +181,4 @@ class SpreadRunner(SpreadHost):
         return result
 
     async def _await_as_helper(self, coroutine: Coroutine[Any, Any, object]) -> object:
-        task = asyncio.current_task()
-        assert task is not None
-        self._helpers.add(task)
-        task.add_done_callback(self._helpers.discard)
-        return await coroutine
+        return await self._start_helper(coroutine)

@@ -6,7 +6,6 @@ from typing import Final
 
 from ...core.text import format_name
 from ..clock import now_ms
-from ..errors import BadRequest
 from ..runtime import green
 from ..sansio.spread.formats import Key, Paths
 from ..sansio.spread.host import Item
@@ -36,7 +35,7 @@ class ShardList:
         self._warn_at_ms: int | None = None  # while a call is in progress
         self._problem, self._logged_at_ms = "", 0
 
-    def follow(self, on_change: Callable[[dict[Key, Item]], None], on_refusal: Callable[[BadRequest], None]) -> None:
+    def follow(self, on_change: Callable[[dict[Key, Item]], None], on_refusal: Callable[[Exception], None]) -> None:
         """Pass on each new list until the spread has ended, or the error if the first list is invalid."""
         while not self._ended.is_set():
             self._warn_at_ms = now_ms() + SLOW_MS
@@ -47,7 +46,7 @@ class ShardList:
             else:
                 try:
                     self._update(names, on_change)
-                except BadRequest as error:
+                except Exception as error:  # noqa: BLE001 - an item's own methods may raise anything
                     if self._names is None:
                         on_refusal(error)
                         return

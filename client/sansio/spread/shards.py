@@ -12,10 +12,14 @@ from functools import partial
 from typing import Final
 
 from ....core.errors import LessorError
-from ....core.text import format_command
+from ....core.text import format_command, format_name
+from ....core.wire.commands import Describe
+from ....core.wire.results import ClaimPage
 from ...errors import expect
 from ...states import LeaseState
 from ..alarm import Alarm
+from ..calls import ResultOrError
+from ..causes import NESTING_RULE
 from ..protocol import Protocol
 from ..records import Acquire, AcquireResult, LeaseRecord
 from ..standing_claim import RELEASE_TIMEOUT_MS
@@ -25,6 +29,10 @@ from .problems import REPEAT_MS, Problem, Problems
 
 CLAIMS_AT_ONCE: Final = 64
 """A claim makes the old owner stop, so a large hand-over is paced to keep each shard idle only briefly."""
+
+REVIEWS_PER_TICK: Final = 128
+"""Waking thousands of threads in one tick would hold up the client's renewals for seconds. It also bounds the releases
+in flight."""
 
 SWEEP_MS: Final = 250
 """The resolution of the shards' timers. A claim that has waited this long no longer counts in `CLAIMS_AT_ONCE`."""
@@ -39,6 +47,8 @@ REFUSAL_SPACING_MS: Final = 10
 PATIENCE_MS: Final = 10_000
 """How long a handler may take to stop, or a lease to be granted, without a warning."""
 
+CLAIM_PROBLEMS: Final = ("claim", "conflict", "wait")
+
 
 @dataclass(slots=True, eq=False)
 class _Slot:
@@ -50,6 +60,8 @@ class _Slot:
     lease: LeaseRecord | None = None
     run: Run | None = None
     is_stopping: bool = False  # the running handler has been told to stop
+    is_in_conflict: bool = False  # a parent or a child was held when that was last checked
+    is_checking: bool = False
     awaits_successor: bool = False  # this lease's contention is being watched
     since_ms: int = 0  # when the claim was made, or the handler was started or told to stop
     retry_at_ms: int = 0
@@ -138,10 +150,9 @@ class Shards:
         except LessorError as error:
             self._occupied -= 1
             self._problems.add("claim", f"the lease was refused: {error}; still trying", slot.item.path)
-            # The shard is idle, so notice soon when there is room, but keep the rate of all the retries low.
-            self._back_off(slot, max(2 * RETRY_MS_MIN, REFUSAL_SPACING_MS * len(self._slots)))
+            self._retry_claim_later(slot)
         else:
-            self._problems.discard(("claim", "wait"), slot.item.path)
+            self._problems.discard(CLAIM_PROBLEMS, slot.item.path)
             slot.awaits_successor = False
             self._host.subscribe(slot.lease, partial(self._on_lease_change, slot))
         self._mark(slot)
@@ -154,6 +165,27 @@ class Shards:
                 self._back_off(slot)  # by the handler itself, which may do so every time
             self._mark(slot)
 
+    def _on_described(self, slot: _Slot, result: ResultOrError) -> None:
+        """Take a claim out of the queue if a parent or a child is held, as when another replica lists one.
+
+        It might never be granted. Meanwhile it would block the successors of the shards that are running.
+        """
+        slot.is_checking = False
+        if self._slots.get(slot.key) is not slot or slot.lease is not None:
+            return
+        path, claims = self._terms.paths.shard(slot.item.path), result.claims if isinstance(result, ClaimPage) else ()
+        relatives = [info for info in claims if info.token and all(each.path != path for each in info.resources)]
+        slot.is_in_conflict = bool(relatives)
+        if relatives:
+            self._withdraw(slot)
+            self._retry_claim_later(slot)
+            text = (
+                f"cannot run while {relatives[0].holder!r} holds {format_name(relatives[0].path)}, because "
+                f"{NESTING_RULE}; do the replicas' lists conflict?"
+            )
+            self._problems.add("conflict", text, slot.item.path)
+        self._mark(slot)
+
     def _on_released(self, _: object) -> None:
         self._releases -= 1
         self._alarm.set()
@@ -165,15 +197,16 @@ class Shards:
         if now_ms >= self._sweep_at_ms:
             self._sweep_at_ms = now_ms + SWEEP_MS
             self._changed |= dict.fromkeys([slot for slot, due_ms in self._due_ms.items() if due_ms <= now_ms])
-        changed, self._changed = self._changed, {}
-        for slot in changed:
+        for _ in range(min(len(self._changed), REVIEWS_PER_TICK - self._releases)):
+            slot, _ = self._changed.popitem()
             if self._slots.get(slot.key) is slot:
                 self._review(slot)
         while self._unclaimed and self._may_claim and self._has_room and len(self._recent_claims) < CLAIMS_AT_ONCE:
             self._claim(self._unclaimed.popitem()[0])
         if self._is_crowded:
-            for slot in list(self._outgoing):
-                self._review(slot)
+            self._changed |= self._outgoing
+        if self._changed and self._releases < REVIEWS_PER_TICK:
+            self._alarm.set(now_ms + 1)
         if self._due_ms:
             self._alarm.set(self._sweep_at_ms)
         if self.is_empty:
@@ -205,6 +238,8 @@ class Shards:
             self._review_waiter(slot, slot.acquire, due_ms)
         elif self._protocol.now_ms < slot.retry_at_ms:
             self._due_ms[slot] = slot.retry_at_ms
+        elif slot.is_in_conflict:
+            self._check_for_conflict(slot)
         else:
             self._unclaimed[slot] = None
 
@@ -249,15 +284,13 @@ class Shards:
                 self._due_ms[slot] = slot.since_ms + SWEEP_MS
                 return
             del self._recent_claims[slot]
-            due_ms = 0
         if not acquire.claim:  # the service has not responded, which the client reports by itself
-            self._due_ms[slot] = self._protocol.now_ms + PATIENCE_MS
+            self._due_ms[slot] = self._protocol.now_ms + RETRY_MS_MIN
             return
+        if due_ms <= self._protocol.now_ms:
+            self._check_for_conflict(slot)
         show = format_command("show", acquire.operation.resources[0].path, namespace=self._terms.namespace)
-        text = (
-            "still waiting for the lease; either the previous handler has not stopped, or a parent or a child of the "
-            f"name is held, as when another replica lists one; see `{show}`"
-        )
+        text = f"still waiting for the lease, probably because the previous handler has not stopped; see `{show}`"
         # A crashed replica's leases can outlast its membership by a third of their TTL.
         self._warn_if_late(slot, due_ms, max(PATIENCE_MS, self._terms.ttl_ms // 2), "wait", text)
 
@@ -295,11 +328,25 @@ class Shards:
 
     def _forget(self, slot: _Slot) -> None:
         del self._slots[slot.key]
-        self._problems.discard(("claim", "wait"), slot.item.path)
-        if slot.acquire is not None:
+        self._problems.discard(CLAIM_PROBLEMS, slot.item.path)
+        self._withdraw(slot)
+
+    def _withdraw(self, slot: _Slot) -> None:
+        acquire, slot.acquire = slot.acquire, None
+        if acquire is not None:
             self._occupied -= 1
             self._recent_claims.pop(slot, None)
-            self._protocol.abandon(slot.acquire)
+            self._protocol.abandon(acquire)
+
+    def _check_for_conflict(self, slot: _Slot) -> None:
+        if not slot.is_checking:
+            slot.is_checking = True
+            query = Describe(self._terms.namespace, self._terms.paths.shard(slot.item.path))
+            self._protocol.call(query, on_done=partial(self._on_described, slot))
+
+    def _retry_claim_later(self, slot: _Slot) -> None:
+        """The shard is idle, so notice soon when it can run, but keep the rate of all the retries low."""
+        self._back_off(slot, max(2 * RETRY_MS_MIN, REFUSAL_SPACING_MS * len(self._slots)))
 
     def _back_off(self, slot: _Slot, longest_ms: int = RETRY_MS_MAX) -> None:
         slot.retry_at_ms = self._protocol.now_ms + min(slot.retry_ms, longest_ms)

@@ -7,7 +7,7 @@ import threading
 import uuid
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 
 import pytest
@@ -173,6 +173,56 @@ def test_cancelling_twice_neither_abandons_a_handler_nor_cuts_its_cleanup_short(
     assert client.read_register(("feeds", "shards", "a")).data == b"page 3"
 
 
+@pytest.mark.parametrize("wait", [lambda shard: shard.sleep(HOUR), lambda _: asyncio.sleep(HOUR)])
+def test_a_handler_is_cancelled_before_its_cleanup_even_if_a_task_group_has_failed_in_it(node, client, wait):
+    async def fail():
+        await asyncio.sleep(0)
+        raise ValueError
+
+    async def main():
+        done = asyncio.Event()
+
+        async def follow(shard):
+            with suppress(ExceptionGroup):  # on some versions, this leaves the task's `cancelling()` at 1
+                async with asyncio.TaskGroup() as tasks:
+                    tasks.create_task(fail())
+            done.set()
+            try:
+                while shard.active:
+                    await wait(shard)
+            finally:
+                await own.ping()
+                await shard.lease.write(b"saved")
+
+        async with lessor.aio.connect(node.endpoints, client.namespace) as own:
+            await own.spread("feeds", ["a"], follow, settle=0, until=done)
+
+    asyncio.run(main())
+    assert client.read_register(("feeds", "shards", "a")).data == b"saved"
+
+
+def test_the_end_of_a_loop_cancels_a_handler_only_once(node, client):
+    async def main():
+        async def follow(shard):
+            started.set()
+            try:
+                await shard.sleep()
+            finally:
+                await own.ping()
+                await shard.lease.write(b"saved")
+
+        own, started = lessor.aio.connect(node.endpoints, client.namespace), asyncio.Event()
+        spreading = asyncio.create_task(own.spread("feeds", ["a"], follow, settle=0))
+        await started.wait()
+        for task in asyncio.all_tasks() - {asyncio.current_task()}:
+            task.cancel()  # as `asyncio.run` does
+        await own.close()
+        assert spreading.cancelled()
+
+    asyncio.run(main())
+    assert client.read_register(("feeds", "shards", "a")).data == b"saved"
+
+
 @pytest.mark.slow
 def test_a_handler_that_raises_exits_or_returns_is_logged_and_restarted(client, monkeypatch, caplog):
     monkeypatch.setattr("lessor.client.sansio.spread.shards.RETRY_MS_MAX", 1)
@@ -223,12 +273,16 @@ def test_the_last_list_stays_while_its_function_fails(start, running, api, monke
     until(lambda: "none yet: OSError: no database" in caplog.text, "the first failure")
     results.append(["a", "b"])
     wait_for_loads(running, 2)
-    for result, logged in [(OSError("down"), "stays: OSError: down"), ([1.5], "1.5 cannot name a shard")]:
+    for result, logged in [
+        (OSError("down"), "stays: OSError: down"),
+        ([1.5], "1.5 cannot name"),
+        ([10**5000], "stays: Value"),
+    ]:
         results.append(result)
         until(lambda logged=logged: logged in caplog.text, logged)
     results.append(["b", "c"])
     until(lambda: set(running.copy()) == {"b", "c"}, "the new list")
-    assert (len(replica.starts), caplog.text.count("cannot list the shards")) == (3, 3)
+    assert (len(replica.starts), caplog.text.count("cannot list the shards")) == (3, 4)
 
 
 def test_a_list_function_that_hangs_or_returns_nothing_is_logged(start, api, monkeypatch, caplog):

@@ -8,7 +8,7 @@ import pytest
 from lessor.client.errors import BadRequest
 from lessor.client.sansio.spread import formats
 from lessor.client.sansio.spread.replica import HAND_OVER_MS
-from lessor.client.sansio.spread.shards import CLAIMS_AT_ONCE, Shards
+from lessor.client.sansio.spread.shards import CLAIMS_AT_ONCE, REVIEWS_PER_TICK, Shards
 from lessor.core import limits
 from lessor.core.wire.codec import dumps
 from lessor.core.wire.commands import ANY_VERSION, Break, Claim, CreateNamespace, NamespaceConfig, PutRegister
@@ -127,6 +127,14 @@ def test_full_replicas_can_swap_shards(fleet):
     fleet.client().call(PutRegister("default", PATHS.plan, find_token(fleet, PATHS.planner), ANY_VERSION, plan))
     fleet.run(1_000)
     assert (other.names, one.names) == before
+
+
+def test_many_handlers_are_stopped_over_several_ticks(fleet):
+    (process,) = fleet.start(1, range(2 * REVIEWS_PER_TICK))
+    process.leave(at_once=True)
+    assert sum(process.runs.values()) == REVIEWS_PER_TICK
+    fleet.run(500)
+    assert (process.has_left, fleet.claims()) == (True, [])
 
 
 def test_a_large_hand_over_is_paced(fleet):
@@ -341,12 +349,19 @@ def test_shards_beyond_the_capacity_are_counted_in_a_warning(fleet):
     assert (fleet.warnings[1:], fleet.loads) == (["every shard has an owner again"], [4, 4, 4])
 
 
-def test_lists_that_conflict_are_reported_and_stop_nothing(fleet):
-    fleet.start(1, ["a", "b"])
-    (other,) = fleet.start(1, [("a", "child"), "c"])
-    fleet.run(TTL_MS)
-    assert (fleet.running, len(fleet.starts)) == (Counter("abc"), 3)
-    assert other.warnings[0].startswith("shard ('a', 'child'): still waiting for the lease")
+@pytest.mark.parametrize(("running", "blocked"), [([("eu", 1), ("eu", 2)], "eu"), (["eu", "us"], ("eu", 1))])
+def test_a_shard_that_conflicts_with_running_ones_is_reported_and_never_displaces_them(fleet, running, blocked):
+    (first,) = fleet.start(1, running)
+    (other,) = fleet.start(1, [blocked])
+    assert "cannot run while 'host1' holds ('feeds', 'shards', 'eu'" in other.warnings[0]
+    (successor,) = fleet.start(1, running)
+    assert (fleet.running, fleet.loads) == (Counter(running), [0, 1, 1])
+    first.leave()
+    fleet.run(1_000)
+    assert fleet.running == Counter(running)
+    successor.leave()
+    fleet.run(3_000)
+    assert other.names == {blocked}
 
 
 def test_a_full_service_is_reported_and_stops_nothing(fleet, monkeypatch):
