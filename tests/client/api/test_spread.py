@@ -173,7 +173,7 @@ def test_cancelling_twice_neither_abandons_a_handler_nor_cuts_its_cleanup_short(
     assert client.read_register(("feeds", "shards", "a")).data == b"page 3"
 
 
-@pytest.mark.parametrize("wait", [lambda shard: shard.sleep(HOUR), lambda _: asyncio.sleep(HOUR)])
+@pytest.mark.parametrize("wait", [lambda shard: shard.sleep(HOUR), lambda _: asyncio.Event().wait()])
 def test_a_handler_is_cancelled_before_its_cleanup_even_if_a_task_group_has_failed_in_it(node, client, wait):
     async def fail():
         await asyncio.sleep(0)
