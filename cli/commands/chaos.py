@@ -36,9 +36,9 @@ from ..tempdir import TempDir, temporary_directory
 
 SUMMARY = "Test a cluster under faults: record every request and response of a client workload, then check them."
 NOTES = """
-Several client processes exercise locks, semaphores, paths, elections, registers, the event feed, and a small database
-that rejects stale fencing tokens. Each records a timestamped history of its requests and responses. At the end the
-histories are checked for violated guarantees, and are kept if any violations are found.
+Several client processes exercise locks, semaphores, paths, elections, shards, registers, the event feed, and a small
+database that rejects stale fencing tokens. Each records a timestamped history of its requests and responses. At the end
+the histories are checked for violated guarantees, and are kept if any violations are found.
 
 With --local the command starts its own nodes, and kills, stops and pauses them. With --endpoints it tests an existing
 cluster and disturbs only its own clients, never a node; you can inject faults yourself while it runs. The clients use

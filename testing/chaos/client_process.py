@@ -1,4 +1,7 @@
-"""A client process in a chaos run. Runs the workload until stdin is closed, then waits for pending requests."""
+"""A client process in a chaos run. Runs the workload until stdin is closed, then waits for pending requests.
+
+A line on stdin says that all faults have been healed.
+"""
 
 import json
 import sys
@@ -10,6 +13,7 @@ from ...client.sync.client import connect
 from ...platforms.prctl import exit_with_parent
 from .config import ProcessConfig
 from .history import ProcessExit, Recorder, now, run_main
+from .replica import use_spread
 from .workload import TASKS, TIMEOUT_S, Worker
 
 DRAIN_TIMEOUT_S: Final = 3 * TIMEOUT_S
@@ -25,10 +29,12 @@ def main(arguments: list[str]) -> int:
         failures: list[str] = []
         threads = [
             threading.Thread(target=_run_task, args=(task, worker, failures), name=task.__name__, daemon=True)
-            for task in TASKS
+            for task in (*TASKS, use_spread)
         ]
         for thread in threads:
             thread.start()
+        sys.stdin.readline()
+        worker.healed.set()
         sys.stdin.read()
         worker.stopping.set()
         deadline = now() + DRAIN_TIMEOUT_S

@@ -75,6 +75,12 @@ class ClientProcesses:
             ),
         ]
 
+    def announce_healing(self) -> None:
+        for process in self._clients.values():
+            assert process.stdin is not None
+            with suppress(BrokenPipeError):  # it has exited, which `stop_clients` reports
+                os.write(process.stdin.fileno(), b"\n")
+
     def stop_clients(self) -> None:
         """Shut the clients down and wait for them. Raise OSError if one of them could not write its history."""
         self._stop(self._clients, "", DRAIN_TIMEOUT_S + GRACE_S)

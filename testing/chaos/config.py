@@ -8,7 +8,10 @@ LOCK_COUNT: Final = 3
 REGISTER_COUNT: Final = 2
 DEVICE_COUNT: Final = 3
 SEMAPHORE_LIMIT: Final = 3
+SHARDS: Final = tuple("abcdef")
 PROBE_SUFFIX: Final = "-probe"
+SPREAD_SUFFIX: Final = "-spread"
+HANDLERS_SUFFIX: Final = "-handlers.jsonl"
 CLIENT_PREFIX: Final = "client-"
 OBSERVER_PREFIX: Final = "observer-"
 WAITER_PREFIX: Final = "waiter-"
@@ -41,6 +44,16 @@ class ProcessConfig:
     @property
     def history_path(self) -> Path:
         return Path(self.directory, f"{self.name}.jsonl")
+
+    @property
+    def handlers_path(self) -> Path:
+        """The history of a client's shards. It is separate, because it is also read during the run."""
+        return Path(self.directory, self.name + HANDLERS_SUFFIX)
+
+    @property
+    def spread_path(self) -> tuple[str, ...]:
+        """The spread's name. Its requests are not recorded, so it is outside the prefix that the observers watch."""
+        return (self.prefix + SPREAD_SUFFIX,)
 
     @property
     def device_paths(self) -> list[tuple[str, ...]]:

@@ -177,6 +177,41 @@ class Permit:
 
 
 @dataclass(frozen=True, slots=True)
+class HandlerBegan:
+    """The start of a shard's handler."""
+
+    client: str
+    shard: str
+    token: int
+    at: float
+
+
+@dataclass(frozen=True, slots=True)
+class HandlerEnded:
+    """A whole run of a shard's handler. Its latest pause lasted from `paused` to `resumed`, which are 0 without one.
+
+    `was_released` records whether the client had already released the shard's lease.
+    """
+
+    client: str
+    shard: str
+    token: int
+    began: float
+    ended: float
+    paused: float = 0.0
+    resumed: float = 0.0
+    was_released: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ShardCensus:
+    """The end of the wait for all shards to run after the faults. `idle` lists those that still had no handler."""
+
+    at: float
+    idle: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class FeedEvent:
     """A feed event, as received by one observer."""
 
@@ -258,6 +293,9 @@ Record = (
     | RegisterRead
     | OnceCall
     | Permit
+    | HandlerBegan
+    | HandlerEnded
+    | ShardCensus
     | FeedEvent
     | ReportedDeath
     | FeedGap
@@ -279,6 +317,9 @@ RECORD_KINDS: Final[dict[type[Record], str]] = {
     RegisterRead: "Got",
     OnceCall: "Once",
     Permit: "Permit",
+    HandlerBegan: "HandlerBegan",
+    HandlerEnded: "HandlerEnded",
+    ShardCensus: "ShardCensus",
     FeedEvent: "Told",
     ReportedDeath: "Died",
     FeedGap: "Gap",
@@ -362,8 +403,9 @@ def _read_file(path: Path) -> Iterator[Record]:
 
 
 def _decode_record(kind: str, fields: dict[str, Any]) -> Record:
-    if "path" in fields:
-        fields["path"] = tuple(fields["path"])
+    for name in ("path", "idle"):
+        if name in fields:
+            fields[name] = tuple(fields[name])
     if "wanted" in fields:
         fields["wanted"] = tuple(ClaimedResource(**item | {"path": tuple(item["path"])}) for item in fields["wanted"])
     return RECORD_TYPES[kind](**fields)

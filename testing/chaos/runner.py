@@ -10,16 +10,29 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+from ...client.sansio.spread.formats import Paths
 from ...client.sync.client import Client, connect
 from ...client.sync.inspector import Inspector
 from ...core.errors import LessorError
 from ...core.wire.commands import ClearMarks
 from ...platforms.fd_limits import raise_fd_limit
+from .checkers.shards import find_idle_shards
 from .checkers.suite import check_history
 from .checkers.verdict import Verdict
 from .clients import ClientProcesses
-from .config import CLIENT_PREFIX, KILLED_PREFIXES, REGISTER_COUNT, TTL_S, ProcessConfig
-from .history import Acquire, Fault, FaultsHealed, FeedEnd, ProcessExit, Record, Recorder, now, read_history
+from .config import CLIENT_PREFIX, HANDLERS_SUFFIX, KILLED_PREFIXES, REGISTER_COUNT, TTL_S, ProcessConfig
+from .history import (
+    Acquire,
+    Fault,
+    FaultsHealed,
+    FeedEnd,
+    ProcessExit,
+    Record,
+    Recorder,
+    ShardCensus,
+    now,
+    read_history,
+)
 from .nemesis import Nemesis, select_faults
 from .nodes import Nodes
 from .progress import ProgressPrinter
@@ -121,7 +134,9 @@ def _run_workload(
             healed_at = now()
             recorder.add(FaultsHealed(healed_at))
             progress("all faults healed")
+            processes.announce_healing()
             time.sleep(COOLDOWN_S)
+            _wait_for_shards(config, recorder)
             processes.stop_clients()
             final_revision = 0
             with _record_failure(recorder, "the service"):
@@ -162,6 +177,14 @@ def _wait_for_clients(config: RunConfig) -> None:
         time.sleep(0.05)
 
 
+def _wait_for_shards(config: RunConfig, recorder: Recorder) -> None:
+    """Wait until all shards are running at once, and record those that are not when the time is up."""
+    deadline = now() + READY_TIMEOUT_S
+    while (idle := find_idle_shards(read_history(config.directory.glob(f"*{HANDLERS_SUFFIX}")))) and now() < deadline:
+        time.sleep(0.1)
+    recorder.add(ShardCensus(now(), idle))
+
+
 def _outwait_killed(client: Client, config: ProcessConfig) -> None:
     """Let the claims of the killed processes expire, so that the run leaves nothing behind."""
     deadline = now() + READY_TIMEOUT_S
@@ -174,8 +197,8 @@ def _outwait_killed(client: Client, config: ProcessConfig) -> None:
 
 def _erase_registers(client: Client, config: ProcessConfig) -> None:
     """Erase the run's registers, which would otherwise remain in the cluster forever."""
-    for number in range(REGISTER_COUNT):
-        path = config.path("register", str(number))
+    paths = [config.path("register", str(number)) for number in range(REGISTER_COUNT)]
+    for path in (*paths, Paths(config.spread_path).plan):
         try:
             with client.lock(path, TTL_S, timeout=REQUEST_TIMEOUT_S) as lease:
                 client.erase_register(path, lease.token)

@@ -55,6 +55,7 @@ class Worker:
 
     def __init__(self, config: ProcessConfig, client: Client, recorder: Recorder) -> None:
         self.config, self.client, self.recorder = config, client, recorder
+        self.healed = threading.Event()  # no further fault will be injected
         self.stopping = threading.Event()
         self.in_cached_block = threading.Lock()
         self._cached_token = 0

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from lessor.client.states import Loss
-from lessor.testing.chaos.checkers import feed, leases, marks, suite, writes
+from lessor.testing.chaos.checkers import feed, leases, marks, shards, suite, writes
 from lessor.testing.chaos.checkers.verdict import Checker
 from lessor.testing.chaos.history import (
     OK,
@@ -20,6 +20,8 @@ from lessor.testing.chaos.history import (
     FeedEnd,
     FeedEvent,
     FeedGap,
+    HandlerBegan,
+    HandlerEnded,
     HeldInterval,
     LeaseLoss,
     NodeState,
@@ -33,6 +35,7 @@ from lessor.testing.chaos.history import (
     Release,
     Renew,
     ReportedDeath,
+    ShardCensus,
     StoreRow,
     StoreWrite,
     read_history,
@@ -64,6 +67,10 @@ def put(data: str, version: int, at: float, outcome: str = OK, token: int = 1) -
     return RegisterWrite("a", "r", token, data, at, at + 0.1, outcome, version)
 
 
+def handled(client: str, began: float, ended: float, pause: tuple[float, float] = (0.0, 0.0)) -> HandlerEnded:
+    return HandlerEnded(client, "s", int(began), began, ended, *pause)
+
+
 def saw(data: str, version: int, at: float) -> RegisterRead:
     return RegisterRead("b", "r", at, at + 0.1, version, data)
 
@@ -87,6 +94,10 @@ KILLED = [got("holder-1", 1, 0.0), Release("holder-1", 1, 2.0, 2.0, UNKNOWN), Re
 
 GOOD: dict[str, tuple[Checker, list[Record]]] = {
     "one after the other": (leases.check_mutual_exclusion, [*HANDOVER, HeldInterval("b", 2, 2.1, 3.0)]),
+    "a shard is handed over": (shards.check_handlers, [handled("a", 1.0, 2.0), handled("b", 2.0, 3.0)]),
+    "two shards at once": (shards.check_handlers, [handled("a", 1.0, 3.0), HandlerEnded("b", "t", 2, 2.0, 3.0)]),
+    "a paused handler ends late": (shards.check_handlers, [handled("a", 1.0, 6.3, (2.0, 6.0)), handled("b", 5.0, 9.0)]),
+    "all shards run again": (shards.check_recovery, [ShardCensus(1.0, ())]),
     "work repeated after a failure, and after its mark": (
         marks.check_once,
         [feed_event(1, "granted", 1), ran("a", 0.0, succeeded=False), ran("b", 1.0), skipped("a", 2.0), ran("a", 11.0)],
@@ -403,6 +414,32 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "finished work repeated": (marks.check_once, REPEATED, "b repeated door, which a had done"),
     "failed work skipped": (marks.check_once, [ran("a", 0.0, succeeded=False), skipped("b", 1.0)], "b skipped door"),
     "too many permits": (marks.check_rate_limits, [permit(0.0, 0.1), permit(1.8, 1.9)], "door gave 4 units in 2 s"),
+    "two handlers of a shard": (
+        shards.check_handlers,
+        [handled("a", 1.0, 2.1), handled("b", 2.0, 3.0)],
+        "a (token 1) and b (token 2) both ran shard s",
+    ),
+    "two handlers before a pause": (
+        shards.check_handlers,
+        [handled("a", 1.0, 6.3, (3.0, 6.0)), handled("b", 2.0, 9.0)],
+        "both ran shard s",
+    ),
+    "two handlers long after a pause": (
+        shards.check_handlers,
+        [handled("a", 1.0, 20.0, (2.0, 6.0)), handled("b", 5.0, 30.0)],
+        "both ran shard s",
+    ),
+    "two handlers, of which the second is paused": (
+        shards.check_handlers,
+        [handled("a", 1.0, 4.0), handled("b", 2.0, 6.3, (3.0, 6.0))],
+        "both ran shard s",
+    ),
+    "a shard released under its handler": (
+        shards.check_handlers,
+        [HandlerEnded("a", "s", 1, 1.0, 2.0, was_released=True)],
+        "a released shard s (token 1) before its handler had ended",
+    ),
+    "a shard stays idle": (shards.check_recovery, [ShardCensus(1.0, ("s",))], "shard s was not running"),
     "no answer": (suite.check_liveness, [ProcessExit("a", "it has not ended")], "a: it has not ended"),
     "no lease after the last fault": (
         suite.check_liveness,
@@ -441,6 +478,13 @@ def test_a_violation_is_found(name: str) -> None:
 def test_every_checker_has_a_violation_above() -> None:
     tested: set[Callable[..., object]] = {check for check, _, _ in BAD.values()}
     assert tested == set(suite.CHECKERS)
+
+
+def test_a_shard_is_idle_unless_a_handler_has_begun_and_not_ended() -> None:
+    history: list[Record] = [HandlerBegan("x", shard, 1, 1.0) for shard in "abcde"]
+    history += [HandlerEnded("x", shard, 1, 1.0, 2.0) for shard in "ab"]
+    history.append(HandlerBegan("x", "a", 1, 3.0))  # under the same lease, which has recovered
+    assert shards.find_idle_shards(history) == ("b", "f")
 
 
 def test_a_history_is_read_back_as_written(tmp_path: Path) -> None:

@@ -16,6 +16,8 @@ from lessor.testing.chaos.history import (
     FeedEnd,
     FeedEvent,
     FeedGap,
+    HandlerBegan,
+    HandlerEnded,
     HeldInterval,
     LeaseLoss,
     NodeState,
@@ -29,6 +31,7 @@ from lessor.testing.chaos.history import (
     Release,
     Renew,
     ReportedDeath,
+    ShardCensus,
     StoreRow,
     StoreWrite,
     read_history,
@@ -56,6 +59,10 @@ RELEASED_FORMAT = """\
 {"kind":"Permit","client":"a","path":["r"],"cost":1,"limit":6,"per":2.0,"called":1.0,"returned":2.0,"outcome":"ok"}
 {"kind":"FeedEnd","revision":4}
 {"kind":"Died","holder":"a","token":7}
+{"kind":"HandlerBegan","client":"a","shard":"s","token":7,"at":1.0}
+{"kind":"HandlerEnded","client":"a","shard":"s","token":7,"began":1.0,"ended":4.0,"paused":2.0,"resumed":3.0,\
+"was_released":false}
+{"kind":"ShardCensus","at":2.0,"idle":["s"]}
 """
 RECORDS: list[Record] = [
     Acquire("a", (ClaimedResource(("p",), UNITS, 1, 3),), 3.0, 1.0, 2.0, OK, 7),
@@ -77,6 +84,9 @@ RECORDS: list[Record] = [
     Permit("a", ("r",), 1, 6, 2.0, 1.0, 2.0, OK),
     FeedEnd(4),
     ReportedDeath("a", 7),
+    HandlerBegan("a", "s", 7, 1.0),
+    HandlerEnded("a", "s", 7, 1.0, 4.0, 2.0, 3.0),
+    ShardCensus(2.0, ("s",)),
 ]
 
 

@@ -4,7 +4,7 @@ from typing import Final
 
 from ..config import KILLED_PREFIXES
 from ..history import Acquire, FaultsHealed, NodeState, ProcessExit, Record, select
-from . import feed, leases, marks, writes
+from . import feed, leases, marks, shards, writes
 from .verdict import Checker, Verdict, Violation, format_path
 
 
@@ -51,6 +51,8 @@ CHECKERS: Final[tuple[Checker, ...]] = (
     check_convergence,
     marks.check_once,
     marks.check_rate_limits,
+    shards.check_handlers,
+    shards.check_recovery,
 )
 
 
