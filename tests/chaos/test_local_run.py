@@ -130,3 +130,12 @@ def test_a_known_bug_is_reported(bug: str, rules: set[str], tmp_path: Path) -> N
     code, found = chaos("--seconds", "5", "--history", str(tmp_path / "history"), bug=bug)
     assert code == 1
     assert rules <= {violation["rule"] for violation in found["violations"]}, found
+
+
+@pytest.mark.mutants
+def test_a_shard_that_is_released_before_its_handler_has_ended_is_reported(tmp_path: Path) -> None:
+    """The shortest run is enough, because every handler is stopped at its end."""
+    arguments = ("--seconds", "0.1", "--nodes", "1", "--clients", "2", "--faults", "kill the leader")
+    code, found = chaos(*arguments, "--history", str(tmp_path), bug="shard_released_early")
+    assert code == 1
+    assert {violation["rule"] for violation in found["violations"]} == {"one handler for each shard"}, found
