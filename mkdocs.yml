@@ -171,3 +171,4 @@ nav:
           - internals/decisions/0020-waiting.md
           - internals/decisions/0021-combined-limits.md
           - internals/decisions/0022-session-directory.md
+          - internals/decisions/0023-spread.md
