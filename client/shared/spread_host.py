@@ -21,7 +21,7 @@ from ..states import LeaseState
 from .callbacks import import_traceback_modules
 from .connection import BaseConnection
 from .lease import BaseLease
-from .notify import LeaseNotifier, run_inline
+from .notify import make_subscriber, run_inline
 from .shard_list import ShardList
 from .spread_options import collect_names, parse_items
 
@@ -105,7 +105,7 @@ class SpreadHost:
     # --- `Host`, in the engine ---------------------------------------------------------------------------------------
 
     def subscribe(self, lease: LeaseRecord, hook: Callable[[LeaseRecord], None]) -> None:
-        LeaseNotifier.for_record(self._connection, lease, make_lease=self._make_lease).add_hook(hook)
+        make_subscriber(self._connection, self._make_lease)(lease, hook)
 
     def start_handler(self, run: Run) -> None:
         self._shards[run] = shard = self._make_shard(run.item.name, self._make_lease(self._connection, run.lease))

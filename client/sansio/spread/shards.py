@@ -93,6 +93,7 @@ class Shards:
         self._outgoing: dict[_Slot, None] = {}  # those that run on until a successor is waiting
         self._occupied = 0  # how many have a claim or a lease
         self._releases = 0  # how many are in flight
+        self._are_releases_failing = False
 
     @property
     def is_empty(self) -> bool:
@@ -186,8 +187,9 @@ class Shards:
             self._problems.add("conflict", text, slot.item.path)
         self._mark(slot)
 
-    def _on_released(self, _: object) -> None:
+    def _on_released(self, result: ResultOrError) -> None:
         self._releases -= 1
+        self._are_releases_failing = isinstance(result, LessorError)
         self._alarm.set()
 
     # --- decisions ---------------------------------------------------------------------------------------------------
@@ -197,20 +199,27 @@ class Shards:
         if now_ms >= self._sweep_at_ms:
             self._sweep_at_ms = now_ms + SWEEP_MS
             self._changed |= dict.fromkeys([slot for slot, due_ms in self._due_ms.items() if due_ms <= now_ms])
-        for _ in range(min(len(self._changed), REVIEWS_PER_TICK - self._releases)):
+        for _ in range(min(len(self._changed), self._review_budget)):
             slot, _ = self._changed.popitem()
             if self._slots.get(slot.key) is slot:
                 self._review(slot)
         while self._unclaimed and self._may_claim and self._has_room and len(self._recent_claims) < CLAIMS_AT_ONCE:
-            self._claim(self._unclaimed.popitem()[0])
+            slot, _ = self._unclaimed.popitem()
+            if self._is_wanted(slot.key):  # otherwise its review is still to come
+                self._claim(slot)
         if self._is_crowded:
             self._changed |= self._outgoing
-        if self._changed and self._releases < REVIEWS_PER_TICK:
+        if self._changed and self._review_budget > 0:
             self._alarm.set(now_ms + 1)
         if self._due_ms:
             self._alarm.set(self._sweep_at_ms)
         if self.is_empty:
             self._on_empty()
+
+    @property
+    def _review_budget(self) -> int:
+        """In an outage, waiting for each round of releases to time out would keep the other handlers running."""
+        return REVIEWS_PER_TICK - (0 if self._are_releases_failing else self._releases)
 
     @property
     def _has_room(self) -> bool:

@@ -9,6 +9,7 @@ from lessor.client.errors import BadRequest
 from lessor.client.sansio.spread import formats
 from lessor.client.sansio.spread.replica import HAND_OVER_MS
 from lessor.client.sansio.spread.shards import CLAIMS_AT_ONCE, REVIEWS_PER_TICK, Shards
+from lessor.client.sansio.standing_claim import RELEASE_TIMEOUT_MS
 from lessor.core import limits
 from lessor.core.wire.codec import dumps
 from lessor.core.wire.commands import ANY_VERSION, Break, Claim, CreateNamespace, NamespaceConfig, PutRegister
@@ -135,6 +136,24 @@ def test_many_handlers_are_stopped_over_several_ticks(fleet):
     assert sum(process.runs.values()) == REVIEWS_PER_TICK
     fleet.run(500)
     assert (process.has_left, fleet.claims()) == (True, [])
+
+
+@pytest.mark.slow
+def test_an_outage_does_not_hold_up_the_end_of_a_replica_with_many_shards(fleet):
+    (process,) = fleet.start(1, range(5 * REVIEWS_PER_TICK), stop_ms=0)
+    fleet.depose()
+    process.leave(at_once=True)
+    fleet.run(2 * RELEASE_TIMEOUT_MS + 500)
+    assert process.has_left
+
+
+def test_a_full_replica_takes_a_shard_only_once_another_has_ended(fleet):
+    (process,) = fleet.start(1, ["old"], capacity=1, stop_ms=3_000)
+    process.set_list(["new"])
+    fleet.run(2_900)
+    assert process.names == {"old"}
+    fleet.run(200)
+    assert process.names == {"new"}
 
 
 def test_a_large_hand_over_is_paced(fleet):
