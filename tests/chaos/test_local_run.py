@@ -123,13 +123,22 @@ def test_invalid_arguments_are_refused_before_anything_starts(arguments: list[st
         ("unfenced", {"the store refuses old tokens"}),
         ("success_unmarked", {"finished work is not repeated or dropped"}),
         ("permits_end_early", {"a rate limit is never exceeded"}),
-        ("two_holders", {"one holder, by the tokens that were granted", "one holder, as the clients saw it"}),
     ],
 )
 def test_a_known_bug_is_reported(bug: str, rules: set[str], tmp_path: Path) -> None:
     code, found = chaos("--seconds", "5", "--history", str(tmp_path / "history"), bug=bug)
     assert code == 1
     assert rules <= {violation["rule"] for violation in found["violations"]}, found
+
+
+@pytest.mark.mutants
+def test_two_holders_are_reported(tmp_path: Path) -> None:
+    """No node is restarted, because it would refuse to load two conflicting grants, and so end the run."""
+    arguments = ("--seconds", "5", "--faults", "pause a follower", "--history", str(tmp_path))
+    code, found = chaos(*arguments, bug="two_holders")
+    assert code == 1
+    rules = {violation["rule"] for violation in found["violations"]}
+    assert {"one holder, by the tokens that were granted", "one holder, as the clients saw it"} <= rules, found
 
 
 @pytest.mark.mutants
