@@ -21,8 +21,21 @@ from ..core.wire.resources import WRITE, Resource, covers
 AwaitResult = Callable[[Awaitable[bool]], bool]
 """Awaits from blocking code that runs in an event loop, as SQLAlchemy's does."""
 
-ever_borrowed: Final[weakref.WeakSet[BaseLease]] = weakref.WeakSet()
-"""This belongs to the process, because a transaction can lend its own lease to another session or thread."""
+ever_borrowed: Final[weakref.WeakKeyDictionary[BaseLease, dict[str, object]]] = weakref.WeakKeyDictionary()
+"""This belongs to the process, because a transaction can lend its own lease to another session or thread.
+
+For each database, it has an object that stands for the lease's latest commit, which the fence row does not show.
+"""
+
+
+def find_last_commit(lease: BaseLease, database: str) -> object:
+    return ever_borrowed.get(lease, {}).get(database)
+
+
+def record_commit(lease: BaseLease, database: str) -> None:
+    """Call this before the commit, while the fence is locked, so that whoever locks it next has the new value."""
+    if lease in ever_borrowed:
+        ever_borrowed[lease][database] = object()
 
 
 def check_before_commit(lease: BaseLease) -> None:

@@ -5,19 +5,28 @@ locked until the transaction ends. A successor therefore either waits for this t
 token, which keeps this one from committing.
 """
 
+from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
-from typing import Final, Generic
+from typing import Final, Generic, NamedTuple
 
 from ..client.errors import BadRequest, LessorError
 from ..core.wire.resources import Resource
-from ..fencing import GuardBusy, StaleToken
+from ..fencing import GuardBusy, StaleSnapshot, StaleToken
 from ..fencing.connections import DbApiConnection
 from ..fencing.dialects import Dialect
 from ..fencing.driver_errors import is_missing_table, translate_contention, was_rolled_back
-from ..fencing.paths import PATH_GUARDS, Fence, PathGuard, Tokens
+from ..fencing.paths import PATH_GUARDS, UNREAD, Fence, Findings, PathGuard, Tokens
 from ..fencing.sql import TABLE, Paramstyle
-from .borrowed_leases import AwaitResult, ask_if_held, check_before_commit, ever_borrowed
+from .borrowed_leases import (
+    AwaitResult,
+    ask_if_held,
+    check_before_commit,
+    ever_borrowed,
+    find_last_commit,
+    record_commit,
+)
+from .self_waits import OpenTransaction
 from .transactions import L
 
 _DIALECTS: Final[dict[str, Dialect]] = {
@@ -47,18 +56,34 @@ def make_guard(database: str, paramstyle: Paramstyle, *, table: str = TABLE) -> 
     return PATH_GUARDS[dialect](dialect, paramstyle, table)
 
 
+class _Found(NamedTuple):
+    """What a transaction found when it first locked a path."""
+
+    fence: Fence
+    tokens: Tokens
+    last_commit: object
+
+
 class Fences(Generic[L]):
     """The paths that one transaction has fenced."""
 
     def __init__(
-        self, guard: PathGuard, connection: DbApiConnection, *, setup: str, wait: AwaitResult | None = None
+        self,
+        guard: PathGuard,
+        connection: DbApiConnection,
+        transaction: OpenTransaction,
+        *,
+        setup: str,
+        wait: AwaitResult | None = None,
     ) -> None:
         """`setup` tells the user how to create the fence table. An asyncio connection needs `wait`."""
         self._guard = guard
         self._connection = connection
+        self.transaction = transaction
         self._setup = setup
         self._wait = wait
-        self._found: dict[tuple[Resource, L], tuple[Fence, Tokens]] = {}
+        self._found: dict[tuple[Resource, L], _Found] = {}
+        self._findings = Findings()
 
     @property
     def leases(self) -> set[L]:
@@ -83,10 +108,10 @@ class Fences(Generic[L]):
             lease.check()
             if lease in ever_borrowed:
                 self._guard.check_reuse()
-        for resource, lease in pairs:
-            for depth in range(1, len(resource.path)):  # if it was unlocked, the new row would look like a successor's
-                if (parent := Resource(resource.path[:depth]), lease) in self._found:
-                    self._lock(parent, lease)
+        self._findings.kept.clear()
+        # If a parent was unlocked, the new row would look like a successor's.
+        for parent in dict.fromkeys(parent for pair in pairs for parent in self._list_parents(*pair)):
+            self._lock(*parent)
         found = {pair: self._lock(*pair) for pair in pairs}
         for _, lease in pairs:
             lease.check()  # the database may have kept it waiting
@@ -97,31 +122,71 @@ class Fences(Generic[L]):
 
         They may have been unlocked by a rollback to a savepoint, by a deadlock, or by a statement that commits.
         """
-        self.check_borrowed()
+        for lease in self.leases:
+            if lease in ever_borrowed:
+                check_before_commit(lease)
+        self.forget_confirmations()
+        self._findings.kept.clear()
         for resource, lease in self._found:
             self._lock(resource, lease)
-        if fences := [fence for fence, _ in self._found.values()]:
+        if fences := [found.fence for found in self._found.values()]:
             with translate_contention(fences[0].name):
                 self._guard.prepare_commit(self._connection, fences)
 
-    def check_borrowed(self) -> None:
-        for _, lease in self._found:
+    def record_commit(self) -> None:
+        """Call this between `verify` and the commit."""
+        for (_, lease), found in self._found.items():
+            if found.fence.lock is not None:
+                record_commit(lease, found.fence.lock.database)
+
+    def confirm(self, leases: Collection[L]) -> None:
+        """Ask about these leases what a commit would, at the end of a savepoint that stands in for one."""
+        self.forget_confirmations()
+        for (_, lease), (fence, tokens, _) in self._found.items():
+            if lease not in leases:
+                continue
             if lease in ever_borrowed:
                 check_before_commit(lease)
+            if (lease in ever_borrowed or tokens is UNREAD) and not fence.is_held():
+                raise fence.make_lost_error(fence.token)
+
+    def forget_confirmations(self) -> None:
+        self._findings.confirmed.clear()
+
+    def _list_parents(self, resource: Resource, lease: L) -> list[tuple[Resource, L]]:
+        parents = [(Resource(resource.path[:depth]), lease) for depth in range(1, len(resource.path))]
+        return [parent for parent in parents if parent in self._found]
 
     def _make_fence(self, resource: Resource, lease: L) -> Fence:
         # A reference to `self` would make a cycle, and keep a dropped connection from its pool.
-        return Fence(lease.namespace, resource.path, lease.token, partial(ask_if_held, lease, self._wait))
+        ask = partial(ask_if_held, lease, self._wait)
+        fence = Fence(lease.namespace, resource.path, lease.token, ask, self._findings)
+        fence.is_covered = bool(self._list_parents(resource, lease))
+        return fence
 
-    def _lock(self, resource: Resource, lease: L) -> tuple[Fence, Tokens]:
-        fence, earlier = self._found.get((resource, lease)) or (self._make_fence(resource, lease), None)
-        fence.is_reused = lease in ever_borrowed
+    def _lock(self, resource: Resource, lease: L) -> _Found:
+        earlier = self._found.get((resource, lease))
+        fence = self._make_fence(resource, lease) if earlier is None else earlier.fence
+        fence.is_reused, previous_lock = lease in ever_borrowed, fence.lock
         try:
-            with translate_contention(fence.name):
-                return fence, self._guard.lock(self._connection, fence, earlier)
+            tokens = self._lock_in_database(fence, lease, None if earlier is None else earlier.tokens)
+            last_commit = None if fence.lock is None else find_last_commit(lease, fence.lock.database)
+            if earlier is not None and fence.lock != previous_lock and last_commit is not earlier.last_commit:
+                raise StaleSnapshot(fence.name)  # noqa: TRY301 - another transaction under this lease came in between
+        except BaseException:
+            fence.set_lock(None)  # the next check must fail too, in case the caller commits regardless
+            raise
+        self.transaction.add(lease, fence.lock)
+        return earlier or _Found(fence, tokens, last_commit)
+
+    def _lock_in_database(self, fence: Fence, lease: L, earlier: Tokens | None) -> Tokens:
+        is_blocked_by = partial(self._guard.is_blocked_by, self._connection, fence)
+        try:
+            with self.transaction.refusing_self_wait(lease, is_blocked_by), translate_contention(fence.name):
+                return self._guard.lock(self._connection, fence, earlier)
         except StaleToken as error:
             with suppress(LessorError):  # the note is only a diagnosis
-                if lease.held and fence.is_held():
+                if lease.held and fence.ask_if_held():
                     error.add_note(_OTHER_CLUSTER)
             raise
         except Exception as error:

@@ -28,7 +28,7 @@ from sqlalchemy import (
     text,
 )
 from sqlalchemy.engine import TwoPhaseTransaction
-from sqlalchemy.orm import Session, scoped_session
+from sqlalchemy.orm import Session, SessionTransaction, scoped_session
 from sqlalchemy.util import await_only
 
 from ..client.aio import default_client as aio_default_client
@@ -38,6 +38,7 @@ from ..client.durations import Duration
 from ..client.errors import BadRequest, LockMisused
 from ..client.resources import ResourceSpec
 from ..client.runtime.process import finalize
+from ..client.runtime.task_ids import list_caller_ids
 from ..client.runtime.with_statement import Caller
 from ..client.shared import task_leases
 from ..client.shared.lease import BaseLease, was_released
@@ -56,6 +57,7 @@ from ..fencing.sql import TABLE
 from ..platforms.native import is_threading_patched
 from .borrowed_leases import advising_to_borrow, ever_borrowed
 from .fences import Fences, make_guard
+from .self_waits import OpenTransaction
 from .sqlalchemy_pooler import detect_pooler, reserve_server
 from .sqlalchemy_tables import declared_schemas, find_tables
 from .transactions import TransactionLeases, exclusive_resources
@@ -161,7 +163,8 @@ def lock_transaction(
     Given an exclusive lease instead of a name, this fences the transaction with it, and neither acquires nor releases
     it, so `ttl` and `timeout` do not apply. The service confirms the lease here and at the commit, which also fails if
     the lease has been released or shared. A takeover by ticket keeps the token, and so is not fenced. MariaDB and MySQL
-    refuse a lease.
+    refuse a lease. Transactions under one lease wait for each other in the database, so limit that wait with
+    PostgreSQL's `lock_timeout`.
 
     A transaction may lock a name again, or a child after its parent. Writes through other sessions are not checked, and
     two-phase transactions are not supported. If greenlets share a session, as a `scoped_session` does under eventlet or
@@ -190,6 +193,7 @@ def lock_transaction(
     Raises:
         AcquireTimeout, Unavailable: see `Client.acquire`.
         GuardBusy, StaleSnapshot, StaleToken, LeaseLost: roll the transaction back, and retry it from the start.
+        LockMisused: the call would wait for another open transaction of its own caller.
         NoTransaction: the connection is in autocommit mode.
         BadRequest: an argument is invalid, or the fence table does not exist.
 
@@ -377,12 +381,16 @@ def _protect(
         with translate_contention(pairs[0][1].name):  # on SQLite, a `begin` handler may wait for the write lock
             connection = _connect(session, bind)
             transaction = vars(connection).get("_lessor_transaction") or _LockedTransaction(connection, release)
+        if isinstance(session, Session) and isinstance(session.bind, Connection):
+            transaction.join(session, [lease for _, lease in pairs])
         for fences in transaction.fences:
             fences.add(pairs, is_first=is_first and fences is transaction.fences[0])
         detect_pooler(connection)
         transaction.users.append((leases, key))
-        if acquired is not None:
-            transaction.holders.append(_Holder(acquired, caller))
+        if (own := given if acquired is None else acquired) is not None:
+            holder = transaction.holders.get(own)
+            if holder is None or not holder.is_callers():
+                transaction.holders[own] = _Holder(own, caller)
     for each in _sessions_of(session):
         each.flush()
         each.expire_all()  # these objects were read without the lock
@@ -424,10 +432,14 @@ class _Holder:
 
     def __init__(self, lease: BaseLease, caller: Caller | None) -> None:
         self._lease, self._caller = lease, caller
-        task_leases.register(current_task_id() if caller is None else current_thread_id(), self)
+        self._task_id = current_task_id() if caller is None else current_thread_id()
+        task_leases.register(self._task_id, self)
 
     def blocking_leases(self) -> list[BaseLease]:
         return [self._lease] if self._caller is None or self._caller.is_on_stack() else []
+
+    def is_callers(self) -> bool:
+        return self._task_id in list_caller_ids() and bool(self.blocking_leases())
 
 
 class _LockedTransaction(Generic[L]):
@@ -442,11 +454,16 @@ class _LockedTransaction(Generic[L]):
         self._release = release
         self._commit, self._rollback = connection._commit_impl, connection._rollback_impl  # noqa: SLF001 - see above
         wait = await_only if connection.dialect.is_async else None
+        holders: dict[L, _Holder] = {}
+        self.holders = holders
+        file = connection.engine.url.database if connection.dialect.name == "sqlite" else None
+        self._opened = OpenTransaction(lambda: any(each.is_callers() for each in holders.copy().values()), file)
         self.fences: list[Fences[L]] = [
-            Fences(guard, _DbApiConnection(connection), setup=_SETUP, wait=wait) for guard in _make_guards(connection)
+            Fences(guard, _DbApiConnection(connection), self._opened, setup=_SETUP, wait=wait)
+            for guard in _make_guards(connection)
         ]
         self.users: list[tuple[TransactionLeases[L], object]] = []
-        self.holders: list[_Holder] = []
+        self._joined: weakref.WeakKeyDictionary[SessionTransaction, set[L]] = weakref.WeakKeyDictionary()
         self.listeners = ExitStack()
         self.is_ending = False
         for name in ("commit", "rollback"):
@@ -454,10 +471,27 @@ class _LockedTransaction(Generic[L]):
         self._finalizer = finalize(self, partial(_end, self.users, _release_in_background))  # for an abandoned session
         vars(connection).update(_lessor_transaction=self, _commit_impl=self.commit, _rollback_impl=self.rollback)
 
+    def join(self, session: Session, leases: list[L]) -> None:
+        """Note the leases of a session whose transaction may be only a part of this one, as in tests.
+
+        Each part is confirmed like a transaction of its own. The locks still last until the connection commits.
+        """
+        part = cast(SessionTransaction, session.get_transaction())
+        if part not in self._joined:
+            for fences in self.fences:
+                fences.forget_confirmations()
+            _listen(self.listeners, session, "before_commit", self._confirm_part)
+        self._joined.setdefault(part, set()).update(leases)
+
+    def _confirm_part(self, session: Session) -> None:
+        if self._connection.in_nested_transaction() and not session.in_nested_transaction():  # it ends a savepoint
+            self.fences[0].confirm(self._joined.get(cast(SessionTransaction, session.get_transaction()), ()))
+
     def commit(self) -> None:
         self.is_ending = True
         try:
             self._check()
+            self.fences[0].record_commit()
             self._commit()
         except BaseException:
             with suppress(Exception):  # SQLAlchemy assumes that a failed commit has ended the transaction
@@ -493,6 +527,7 @@ class _LockedTransaction(Generic[L]):
         for name in ("_lessor_transaction", *_WRAPPED):
             vars(self._connection).pop(name, None)
         self.holders.clear()
+        self._opened.close()
         self.listeners.close()
         _end(self.users, self._release)
         self._finalizer.detach()

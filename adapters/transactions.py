@@ -11,7 +11,7 @@ from ..client.errors import BadRequest, LessorError, LockMisused
 from ..client.resources import ResourceSpec, format_resources, to_resources
 from ..client.runtime.green import spawned_greenlet
 from ..client.shared import task_leases
-from ..client.shared.lease import BaseLease
+from ..client.shared.lease import BaseLease, was_released
 from ..client.shared.once import report_transaction
 from ..client.sync.lease import Lease
 from ..core.text import format_name
@@ -108,7 +108,7 @@ class TransactionLeases(Generic[L]):
         `given` is the lease that the caller has passed instead of a name.
         """
         if given is not None and given not in self._users:
-            ever_borrowed.add(given)
+            ever_borrowed.setdefault(given, {})
         try:
             if acquired is not None:
                 self._users[acquired] = set()
@@ -160,7 +160,12 @@ class TransactionLeases(Generic[L]):
         return any(transaction in users for users in list(self._users.values()))
 
     def _list_shareable(self) -> list[L]:
-        return [lease for lease in self._users if lease not in self._borrowed or has_default_names(lease)]
+        """A transaction can outlast the jobs that have lent it their leases, as the one around a test does."""
+        return [
+            lease
+            for lease in self._users
+            if lease not in self._borrowed or (has_default_names(lease) and not was_released(lease))
+        ]
 
     def _find(self, resource: Resource) -> L | None:
         leases = self._list_shareable()

@@ -26,18 +26,55 @@ INDEX: Final = "lessor_fencing_paths"
 """PostgreSQL's index on the names in byte order. Without it, each transaction scans the table."""
 
 
-class Fence:
-    """A path to fence, and the lease to do it with. `is_held` asks the service."""
+class PathLock(NamedTuple):
+    """How the database describes a transaction's lock on a path. It changes if the lock was lost in between."""
 
-    def __init__(self, namespace: str, path: tuple[str, ...], token: int, is_held: Callable[[], bool]) -> None:
+    version: str
+    """PostgreSQL's IDs of the transaction and of the subtransaction that wrote the row, or SQLite's `data_version`.
+
+    SQLite's changes only if another connection has committed, without which a lost lock does no harm.
+    """
+    database: str = ""
+    """On PostgreSQL, the name of the database and the start time of its server."""
+    backend: int = 0
+    """On PostgreSQL, the process that holds the lock."""
+
+
+class Findings:
+    """What the fences of one transaction have found out, so that each of them need not ask again."""
+
+    def __init__(self) -> None:
+        self.confirmed: set[tuple[str, int]] = set()
+        """The namespace and token of each lease that the service has confirmed since its paths were last locked."""
+        self.kept: set[PathLock] = set()
+        """The locks that PostgreSQL still has. Clear this whenever the application may have run a statement."""
+
+
+class Fence:
+    """A path to fence, and the lease to do it with. `ask_if_held` asks the service."""
+
+    def __init__(
+        self,
+        namespace: str,
+        path: tuple[str, ...],
+        token: int,
+        ask_if_held: Callable[[], bool],
+        findings: Findings | None = None,
+    ) -> None:
         self.token = token
-        self.is_held = is_held
+        self.ask_if_held = ask_if_held
+        self.findings = findings or Findings()
+        self._lease = namespace, token
+        self.lock: PathLock | None = None
+        """None if the path is not known to be locked. InnoDB never tells."""
+        self.is_covered = False
+        """Whether the same lease fences a path above. Each check of that path must come before the one of this path."""
         self.is_reused = False
         """Whether the token may have been committed before.
 
         Finding it in the row then does not show that the row is locked, and a successor that compares tokens cannot see
-        the next commit. So each check locks the path again, and then asks the service. A successor with an older
-        snapshot fails on the new row version in PostgreSQL, and on any commit in SQLite.
+        the next commit. So the service is asked while the path is locked. A successor with an older snapshot fails on
+        the new row version in PostgreSQL, and on any commit in SQLite.
         """
         prefix = namespace_prefix(namespace)
         *above, own = [prefix + escape_marker(name) for name in accumulate(path, "{}/{}".format)]
@@ -47,6 +84,23 @@ class Fence:
         """The row names of the paths above, from the top, keyed by parameter names."""
         self.bounds = {"low": f"{own}/", "high": f"{own}0"}
         """The range of the row names below, in byte order."""
+
+    def is_held(self) -> bool:
+        """Return whether the lease was held at some time since the path was locked, so that successors must wait."""
+        if self._lease not in self.findings.confirmed and self.ask_if_held():
+            self.findings.confirmed.add(self._lease)
+        return self._lease in self.findings.confirmed
+
+    def set_lock(self, lock: PathLock | None) -> None:
+        """Record that the path has just been locked. A successor may have come first, unless a lock kept it out."""
+        if (lock is None or lock != self.lock) and not self.is_covered:
+            self.findings.confirmed.discard(self._lease)
+        self.lock = lock
+
+    def mark_kept(self) -> None:
+        """Record that the lock has lasted. So have all others of its subtransaction."""
+        if self.lock is not None:
+            self.findings.kept.add(self.lock)
 
     def may_pass_floor(self) -> bool:
         """Return whether the token counts although its row is missing. A long job's row is among the first pruned."""
@@ -67,7 +121,7 @@ class Tokens(NamedTuple):
     """PostgreSQL's ID of the transaction, which changes if a statement commits."""
 
 
-_UNREAD: Final = Tokens(-1, -1, -1)
+UNREAD: Final = Tokens(-1, -1, -1)
 """The service has confirmed the lease instead."""
 
 
@@ -87,7 +141,7 @@ class PathGuard(SqlGuard):
         """
         validate(fence.name, fence.token)
         found = self._lock_path(connection, fence, earlier)
-        is_in_doubt = found.newest_related > fence.token or (fence.is_reused and found is not _UNREAD)
+        is_in_doubt = found.newest_related > fence.token or (fence.is_reused and found is not UNREAD)
         if is_in_doubt and not fence.is_held():
             reject_if_stale(fence.name, fence.token, found.newest_related)
             raise fence.make_lost_error(found.own)
@@ -104,15 +158,22 @@ class PathGuard(SqlGuard):
     def prepare_commit(self, connection: DbApiConnection, fences: list[Fence]) -> None:
         """Do what must come last in a transaction that has locked these paths."""
 
+    def is_blocked_by(self, connection: DbApiConnection, fence: Fence, lock: PathLock) -> bool:  # noqa: ARG002
+        """Return whether locking a path would wait without a time limit for the transaction that has `lock`."""
+        return False
+
     def _lock_path(self, connection: DbApiConnection, fence: Fence, _earlier: Tokens | None) -> Tokens:
         own = self._lock_row(connection, fence.name)
+        columns = f"{_AGGREGATES}, (SELECT data_version FROM pragma_data_version)"
+        select = _select_related(fence, "name >= {low} AND name < {high}", columns)
+        *related, version = self._query_row(connection, select, **fence.ancestors, **fence.bounds)
+        fence.set_lock(PathLock(str(version)))
         if not own and fence.may_pass_floor():
             self._execute(connection, self._statements.store, name=fence.name, token=fence.token)
             own = self._read_newest(connection, fence.name, own)
         else:
             own = self._record(connection, fence.name, fence.token, own)
-        select = _select_related(fence, "name >= {low} AND name < {high}")
-        return Tokens(own, *self._query_row(connection, select, **fence.ancestors, **fence.bounds))
+        return Tokens(own, *related)
 
     def _query_row(self, connection: DbApiConnection, template: str, **values: str | int) -> tuple[Any, ...]:
         [row] = connections.query(connection, *self._bind(template, **values))
@@ -122,7 +183,7 @@ class PathGuard(SqlGuard):
 _AGGREGATES: Final = "coalesce(max(token), 0), coalesce(sum(token & 4294967295), 0)"  # SQLite's sums can overflow
 
 
-def _select_related(fence: Fence, is_below: str, columns: str = _AGGREGATES) -> str:
+def _select_related(fence: Fence, is_below: str, columns: str) -> str:
     """Select from the rows of the relatives, and from the floor, which stands in for those that were pruned."""
     names = "".join([f", {{{key}}}" for key in fence.ancestors])
     return f"SELECT {columns} FROM {{table}} WHERE name IN (''{names}) OR ({is_below})"
@@ -132,6 +193,9 @@ class PostgreSqlPathGuard(PathGuard):
     """Locks paths with advisory locks. Under READ COMMITTED, locking and verifying take one statement each."""
 
     _IS_BELOW: Final = "name ~>=~ {low} AND name ~<~ {high}"
+    _DATABASE: Final = (
+        "concat(current_database(), to_char(pg_postmaster_start_time() AT TIME ZONE 'UTC', ' J SSSS US'))"
+    )
 
     def lock(self, connection: DbApiConnection, fence: Fence, earlier: Tokens | None) -> Tokens:
         try:
@@ -140,16 +204,37 @@ class PostgreSqlPathGuard(PathGuard):
             self._execute(connection, self._statements.store, name=fence.name, token=error.newest)
             raise
 
+    def is_blocked_by(self, connection: DbApiConnection, fence: Fence, lock: PathLock) -> bool:
+        keys = _make_keys(fence)
+        own_key, all_keys = "CAST({name_lock} AS bigint)", ", ".join([f"CAST({{{key}}} AS bigint)" for key in keys])
+        select = (
+            f"SELECT count(*), {self._DATABASE} FROM "
+            "(SELECT *, (CAST(classid AS bigint) << 32) | CAST(objid AS bigint) AS lock_key FROM pg_locks) AS locks "
+            "WHERE locktype = 'advisory' AND objsubid = 1 AND granted AND pid = {backend} AND pid <> pg_backend_pid() "
+            f"AND (lock_key = {own_key} OR (lock_key IN ({all_keys}) AND mode = 'ExclusiveLock'))"
+        )
+        count, database = self._query_row(connection, select, backend=lock.backend, **keys)
+        return bool(count) and database == lock.database
+
     def _lock_path(self, connection: DbApiConnection, fence: Fence, earlier: Tokens | None) -> Tokens:
-        if earlier is None or earlier is _UNREAD:
-            return self._write(connection, fence, is_first=earlier is None)
-        # A statement does not see what was committed while it waited for its locks, so only a later read counts.
-        if not fence.is_reused:
-            found = self._read(connection, fence)
-            if found.own == fence.token and found.transaction == earlier.transaction:  # so the locks are still held
-                return found
-        own = self._write(connection, fence, is_first=False).own
-        return self._read(connection, fence)._replace(own=own)
+        if earlier is None:
+            return self._check_write(connection, fence, *self._write(connection, fence), is_first=True)
+        is_compared = earlier is not UNREAD and not fence.is_reused  # rather than confirmed by the service
+        if fence.lock not in fence.findings.kept or (is_compared and not fence.is_covered):
+            if is_compared:
+                # A statement does not see what was committed while it waited for its locks, so a later read must.
+                found = self._read(connection, fence)
+                if found.own == fence.token and found.transaction == earlier.transaction:  # so the locks are still held
+                    fence.mark_kept()
+                    return found
+            if written := self._write(connection, fence):
+                found = self._check_write(connection, fence, *written, is_first=False)
+                return found if found is UNREAD else self._read(connection, fence)._replace(own=found.own)
+            fence.mark_kept()
+        if earlier is UNREAD:
+            self._confirm(connection, fence)
+            return earlier
+        return earlier._replace(own=fence.token)
 
     def _read(self, connection: DbApiConnection, fence: Fence) -> Tokens:
         values = {"name": fence.name, **fence.ancestors, **fence.bounds}
@@ -161,38 +246,63 @@ class PostgreSqlPathGuard(PathGuard):
         own = f"coalesce(({row}), (SELECT token FROM {{table}} WHERE name = ''), 0)"
         return _select_related(fence, self._IS_BELOW, f"ARRAY[{own}, {_AGGREGATES}, txid_current()]")
 
-    def _write(self, connection: DbApiConnection, fence: Fence, *, is_first: bool) -> Tokens:
+    def _write(self, connection: DbApiConnection, fence: Fence) -> tuple[Any, ...]:
+        """Lock the path and write its row. Return the arguments for `_check_write`, or nothing if it was still locked.
+
+        A rollback to a savepoint undoes the row version together with the locks, and a commit changes the transaction.
+        """
         if getattr(connection, "may_autocommit", False):
             first, second = (self._query_row(connection, "SELECT txid_current()") for _ in range(2))
             if first != second:
                 raise NoTransaction("the connection is in autocommit mode; begin a transaction first")
-        names = fence.ancestors | {"name": fence.name}
-        keys = {f"{key}_lock": _hash(name) for key, name in names.items()}
+        keys = _make_keys(fence)
         locks = [f"pg_advisory_xact_lock{'_shared' * (key != 'name_lock')}(CAST({{{key}}} AS bigint))" for key in keys]
+        version = "concat(txid_current(), ' ', fence.xmin)"
         # Under SERIALIZABLE, any read of this table would make transactions on unrelated names abort each other.
         statement = (
             f"WITH locks AS (SELECT {', '.join(locks)}) "
             "INSERT INTO {table} AS fence (name, token) "
             "SELECT CAST({name} AS text), CAST({token} AS bigint) FROM locks "
             "ON CONFLICT (name) DO UPDATE SET token = greatest(fence.token, excluded.token) "
-            "RETURNING token, current_setting('transaction_isolation'), "
+            f"WHERE {version} <> CAST({{version}} AS text) "
+            f"RETURNING {version}, {self._DATABASE}, pg_backend_pid(), token, "
+            "current_setting('transaction_isolation'), "
             "CASE WHEN current_setting('transaction_isolation') NOT IN ('repeatable read', 'serializable') "
             f"THEN ({self._select_tokens(fence)}) END"
         )
-        newest, isolation, tokens = self._query_row(
-            connection, statement, token=fence.token, **names, **keys, **fence.bounds
+        values = {"name": fence.name, "version": fence.lock.version if fence.lock else "", **fence.ancestors}
+        rows = connections.query(
+            connection, *self._bind(statement, token=fence.token, **values, **keys, **fence.bounds)
         )
+        if not rows:
+            return ()
+        fence.set_lock(PathLock(*rows[0][:3]))
+        return rows[0][3:]
+
+    def _check_write(
+        self,
+        connection: DbApiConnection,
+        fence: Fence,
+        newest: int,
+        isolation: str,
+        tokens: list[int] | None,
+        *,
+        is_first: bool,
+    ) -> Tokens:
         reject_if_stale(fence.name, fence.token, newest)
         if tokens is not None:
             found = Tokens(*map(int, tokens))
             if found.own > fence.token and not fence.may_pass_floor():
                 raise StaleToken(fence.name, fence.token, found.own)
             return found
+        self._confirm(connection, fence)
+        if is_first or fence.ancestors:  # a parent may have committed since the locks were lost
+            self._check_snapshot(connection, fence, is_first=is_first, may_read=isolation != "serializable")
+        return UNREAD
+
+    def _confirm(self, connection: DbApiConnection, fence: Fence) -> None:
         if not fence.is_held():
             raise fence.make_lost_error(self._read(connection, fence).newest_related)
-        if is_first or fence.ancestors:  # a parent may have committed since a savepoint's rollback
-            self._check_snapshot(connection, fence, is_first=is_first, may_read=isolation != "serializable")
-        return _UNREAD
 
     def _check_snapshot(self, connection: DbApiConnection, fence: Fence, *, is_first: bool, may_read: bool) -> None:
         """Provoke a serialization failure if the row of a relative is newer than the snapshot.
@@ -210,6 +320,11 @@ class PostgreSqlPathGuard(PathGuard):
             self._query_row(connection, below, **fence.bounds)
         self._execute(connection, "ROLLBACK TO SAVEPOINT lessor_probe")  # siblings would wait for a new row
         self._execute(connection, "RELEASE SAVEPOINT lessor_probe")
+
+
+def _make_keys(fence: Fence) -> dict[str, int]:
+    """Return the advisory locks of the paths above and of the path itself, keyed by parameter names."""
+    return {f"{key}_lock": _hash(name) for key, name in (fence.ancestors | {"name": fence.name}).items()}
 
 
 def _hash(name: str) -> int:
@@ -253,6 +368,7 @@ class InnoDbPathGuard(PathGuard):
             above[name] = self._read_token(connection, READ + self._LATEST, name=name)
             self._insert(connection, name.encode() + MARKER)
         recorded = self._lock_row(connection, fence.name)
+        fence.set_lock(None)
         marker = fence.name.encode() + MARKER
         bounds = {"low": f"{fence.name}/", "high": marker.hex()}
         below: tuple[Any, ...] = (0, 0)

@@ -16,6 +16,7 @@ _OTHER_NAMES: Final = (
     "connection",
     "ensure_connection",
     "execute_wrappers",
+    "needs_rollback",
     "validate_no_atomic_block",
     "wrap_database_errors",
 )

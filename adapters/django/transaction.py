@@ -19,6 +19,7 @@ from ...client.aio.lease import Lease as AsyncLease
 from ...client.durations import Duration
 from ...client.errors import BadRequest
 from ...client.resources import ResourceSpec
+from ...client.runtime.task_ids import list_caller_ids
 from ...client.shared.acquire_options import NO_NAME, parse_acquire_options
 from ...client.shared.functions import ensure_finished, is_coroutine_function, prepare_decorator
 from ...client.shared.lease import BaseLease
@@ -29,6 +30,7 @@ from ...core.wire.resources import Resource
 from ...fencing.driver_errors import translate_contention
 from ..borrowed_leases import advising_to_borrow
 from ..fences import Fences
+from ..self_waits import OpenTransaction
 from ..transactions import TransactionLeases, exclusive_resources
 from .connection import DbApiConnection, guard_for
 from .detours import bypassing_query_cache, watching_other_databases
@@ -80,6 +82,7 @@ def locked_transaction(
     Raises:
         AcquireTimeout, Unavailable: see `Client.acquire`.
         GuardBusy, StaleSnapshot, StaleToken, LeaseLost: retry the outermost transaction from the start.
+        LockMisused: the block would wait for another open transaction of its own caller.
         BadRequest: an argument is invalid, or the fence table does not exist.
 
     Warns:
@@ -280,10 +283,13 @@ class _ConnectionHooks:
 
     @contextmanager
     def atomic(self, options: _Options) -> Iterator[None]:
+        stands_for_transaction = only_test_case_is_open(self._connection)
         self.depth += 1
         try:
             with transaction.atomic(options.using, options.savepoint, options.durable):
                 yield
+                if stands_for_transaction and not options.savepoint:
+                    self._confirm()
         finally:
             self.depth -= 1
             if only_test_case_is_open(self._connection):  # no hook has run if there was no savepoint
@@ -297,6 +303,7 @@ class _ConnectionHooks:
         try:
             if self._fences is not None:
                 self._fences.verify()
+                self._fences.record_commit()
         except BaseException:
             self._connection.rollback()  # `atomic` does that only after a DatabaseError
             raise
@@ -314,13 +321,18 @@ class _ConnectionHooks:
             self._end()
 
     def savepoint_commit(self, original: Callable[[str], None], sid: str) -> None:
-        if self._fences is not None and only_test_case_is_open(self._connection):
+        if only_test_case_is_open(self._connection):
             try:
-                self._fences.check_borrowed()
+                self._confirm()
             except BaseException:
                 self._connection.savepoint_rollback(sid)
                 raise
         self._end_savepoint(original, sid)
+
+    def _confirm(self) -> None:
+        """End a block of a TestCase like a real commit, but without statements, which `assertNumQueries` counts."""
+        if self._fences is not None and not self._connection.needs_rollback:
+            self._fences.confirm(self._fences.leases)
 
     def _end_savepoint(self, original: Callable[[str], None], sid: str) -> None:
         original(sid)
@@ -330,9 +342,14 @@ class _ConnectionHooks:
     savepoint_rollback = _end_savepoint
 
     def _end(self, *, committed: bool = False) -> None:
+        if self._fences is not None:
+            self._fences.transaction.close()
         self._fences = None
         self.leases.end(id(self._connection), Lease.release, committed=committed)
 
     def _make_fences(self) -> Fences[Lease]:
         setup = f"run: manage.py migrate --database {self._connection.alias}"
-        return Fences(self._guard, DbApiConnection(self._connection), setup=setup)
+        task_id, is_sqlite = current_task_id(), self._connection.vendor == "sqlite"
+        file = str(self._connection.settings_dict["NAME"]) if is_sqlite else None
+        opened = OpenTransaction(lambda: task_id in list_caller_ids(), file)
+        return Fences(self._guard, DbApiConnection(self._connection), opened, setup=setup)

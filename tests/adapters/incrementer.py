@@ -55,7 +55,7 @@ if __name__ == "__main__":
     fenced_tokens = set()
     Fences._lock = lock_or_pause
     if mode != "fenced":
-        Fences.verify = lambda fences: None
+        Fences.verify = Fences.record_commit = lambda fences: None
     with closing(open_stack(stack, Database(*database), isolation or None)) as transaction:
         transaction.before_commit(lambda: reach("commit"))
         while not Path(folder, "stop").exists():

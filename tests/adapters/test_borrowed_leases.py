@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 
 import lessor
+from lessor.adapters.fences import Fences
 from lessor.fencing import SqlGuard, StaleSnapshot, StaleToken
 
 from ..docs.manual import example
@@ -180,6 +181,66 @@ def test_a_lost_lease_does_not_lower_a_pruned_fence_even_if_its_caller_commits(s
     assert (lease.token,) not in site.database.run("SELECT token FROM lessor_fencing")
 
 
+# --- transactions that share the lease -------------------------------------------------------------------------------
+
+
+def in_thread(function, *arguments):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(function, *arguments).result()
+
+
+def commit_own_batch(site, lease):
+    with site.open() as other:
+        commit_batch(other, lease)
+
+
+@ON_POSTGRESQL
+@pytest.mark.parametrize("noticed_by", ["commit", "lock", "child"])
+def test_a_batch_fails_if_another_commits_while_its_fence_is_unlocked(site, job, lease, noticed_by):
+    job.roll_back_savepoint(lambda: job.lock(lease))
+    assert job.read() == 0
+    in_thread(commit_own_batch, site, lease)
+    with pytest.raises(StaleSnapshot):
+        job.commit() if noticed_by == "commit" else job.lock(lease if noticed_by == "lock" else (*NAME, "row"))
+
+
+@on(("postgresql", None, "session+psycopg"), ("sqlite", None, "session+pysqlite"))
+def test_a_batch_that_has_been_overtaken_cannot_commit_regardless(site, job, lease):
+    job.lock(lease)
+    balance = job.read()
+    job.execute("COMMIT")  # the only way to lose SQLite's lock
+    in_thread(commit_own_batch, site, lease)
+    job.write(balance + 1)
+    with pytest.raises(StaleSnapshot):
+        job.lock(lease)
+    with pytest.raises(StaleSnapshot):
+        job.commit()
+    assert site.database.balance() == 10
+
+
+@on(("sqlite", None, "django session+pysqlite"), ("postgresql", None, "django session+psycopg"))
+def test_batches_that_keep_their_fences_can_run_in_parallel(site, lease):
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda _: commit_own_batch(site, lease), range(12)))
+    assert site.database.balance() == 120
+
+
+@READ_COMMITTED
+def test_a_commit_in_another_database_does_not_fail_a_batch(site, job, lease, request):
+    job.roll_back_savepoint(lambda: job.lock(lease))
+    elsewhere = site.database._replace(name=f"other_{lease.token}")
+    with closing(site.database.connect()) as connection:
+        connection.autocommit = True
+        connection.execute(f"CREATE DATABASE {elsewhere.name}")
+    elsewhere.run("CREATE TABLE account (id INTEGER, balance INTEGER)", "INSERT INTO account VALUES (1, 0)")
+    for database, stack in [(elsewhere, "session+psycopg"), (databases.create("sqlite", request), "session+pysqlite")]:
+        with closing(stacks.open_stack(stack, database)) as other:
+            other.migrate()
+            commit_batch(other, lease)
+    commit_batch(job, lease)
+    assert site.database.balance() == 10
+
+
 # --- the lease -------------------------------------------------------------------------------------------------------
 
 
@@ -235,6 +296,29 @@ def test_a_test_case_fails_like_production_if_the_lease_is_released_first(job, l
         with pytest.raises(lessor.LockMisused), job._atomic, lease, locked_transaction(lease, using=job.alias):
             job.write(1)
         assert job.read() == 0
+
+
+@DJANGO
+@pytest.mark.parametrize("savepoint", [True, False])
+def test_a_test_case_confirms_the_lease_without_further_queries(job, observer, lease, savepoint):
+    from django.db import transaction
+
+    from lessor.adapters.django import locked_transaction
+
+    test_case, statements = transaction.atomic(job.alias), []
+    test_case._from_testcase = True
+
+    @locked_transaction(lease, using=job.alias, savepoint=savepoint)
+    def write_batch():
+        job.write(1)
+        lose_unnoticed(observer, lease)
+        job.connection.execute_wrappers.append(lambda run, *call: statements.append(call[0]) or run(*call))
+
+    with test_case:
+        with pytest.raises(StaleToken):
+            write_batch()
+        assert job.connection.needs_rollback or job.read() == 0
+    assert not [statement for statement in statements if "lessor_fencing" in statement]
 
 
 @EACH_API
@@ -321,6 +405,26 @@ def test_the_guides_import_is_finished_by_its_successor(site, job, observer):
         names["run_import"](7, import_next_batch)
     names["run_import"](7, import_next_batch)
     assert (begun, site.database.balance()) == ([0, 1, 2, 2, 3, 4], 5)
+
+
+@DJANGO
+def test_the_guides_import_repeats_a_batch_after_a_stale_snapshot(site, job, monkeypatch):
+    exec(example("# importer.py").text, names := {})
+    names["locked_transaction"] = partial(names["locked_transaction"], using=job.alias)
+    verify, failures = Fences.verify, [False, True, True, False]
+
+    def verify_or_fail(fences):
+        if failures.pop(0):
+            raise StaleSnapshot("dataset/7")
+        verify(fences)
+
+    def import_next_batch():
+        job.write((done := job.read()) + 1)
+        return done < 1
+
+    monkeypatch.setattr(Fences, "verify", verify_or_fail)
+    names["run_import"](7, import_next_batch)
+    assert (failures, site.database.balance()) == ([], 2)
 
 
 # --- leases of the asyncio client ------------------------------------------------------------------------------------
