@@ -16,6 +16,7 @@ from ..clock import now_ms
 from ..errors import BadRequest, ClientClosed, LessorError, Unavailable
 from ..runtime.process import check_fork, retain_for_parent
 from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer, retire_when_collected
+from ..sansio.calls import run_all
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
 from ..shared.callbacks import Callbacks, call_safely
@@ -63,10 +64,15 @@ class AsyncConnection(BaseConnection):
         """Start a request, and return its result or raise its error."""
         engine = self._ensure_engine()
         future: asyncio.Future[R | LessorError] = engine.loop.create_future()
+        on_done = partial(_resolve, future)
         self._protocol.now_ms = now_ms()
-        start(on_done=partial(_resolve, future), deadline_ms=self.request_deadline_ms())
+        start(on_done=on_done, deadline_ms=self.request_deadline_ms())
         engine.wake()
-        return _unwrap(await future)
+        try:
+            engine.add_caller(on_done)
+            return _unwrap(await future)
+        finally:
+            engine.remove_caller(on_done)
 
     async def request_leases(
         self, start: Starter[R, H], *, convert: Callable[[R], T], on_abandon: Callable[[H], None]
@@ -80,11 +86,13 @@ class AsyncConnection(BaseConnection):
         """
         engine = self._ensure_engine()
         future: asyncio.Future[R | LessorError] = engine.loop.create_future()
+        on_done = partial(_resolve, future)
         self._protocol.now_ms = now_ms()
-        handle = start(on_done=partial(_resolve, future), deadline_ms=self.request_deadline_ms())
+        handle = start(on_done=on_done, deadline_ms=self.request_deadline_ms())
         engine.wake()
         self._undelivered[future] = partial(on_abandon, handle)
         try:
+            engine.add_caller(on_done)
             return convert(_unwrap(await future))
         except BaseException:
             if (abandon := self._undelivered.pop(future, None)) is not None:
@@ -92,6 +100,7 @@ class AsyncConnection(BaseConnection):
             raise
         finally:
             self._undelivered.pop(future, None)
+            engine.remove_caller(on_done)
 
     async def acquire(
         self,
@@ -203,6 +212,7 @@ class AsyncConnection(BaseConnection):
         deadline = engine.loop.time() + CLOSE_TIMEOUT_MS / 1000
         if self._close_task is None and not engine.ended:
             ended = engine.loop.create_future()
+            engine.add_caller(lambda _: _resolve(ended, None))
             engine.end_session(CLOSE_TIMEOUT_MS, on_ended=partial(_resolve, ended, None))
             self._close_task = asyncio.create_task(_stop_after(ended, engine), name="lessor-close")
         if self._close_task is not None:
@@ -335,8 +345,7 @@ async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine) -> None
         with suppress(asyncio.CancelledError):
             await asyncio.shield(ended)
     if not engine.ended:  # otherwise a shutdown thread has taken over the protocol
-        engine.stop()
-        engine.protocol.fail_pending_calls()
+        run_all([engine.stop, engine.protocol.fail_pending_calls])
 
 
 def _resolve(future: "asyncio.Future[T]", result: T) -> None:

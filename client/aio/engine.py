@@ -9,16 +9,16 @@ the signal for an incoming message.
 import asyncio
 import logging
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 
 from ...platforms import native
 from ...transport import sockets
 from .. import clock
-from ..errors import Unavailable
+from ..errors import ClientClosed, LessorError, Unavailable
 from ..runtime import green
-from ..runtime.engine_log import log_from_engine
+from ..runtime.engine_log import report_failure
 from ..runtime.process_exit import forget_engine, wait_at_exit
+from ..sansio.calls import run_all
 from ..sansio.protocol import Protocol
 from ..shared.loss_log import warn_about_collected_client
 from ..shared.sockets import FAILURE_RETRY_S, Pump
@@ -34,6 +34,8 @@ class LoopEngine:
         self.protocol = protocol
         self.loop = running_loop()
         self.ended = False  # no further turns will run
+        self._callers: set[Callable[[LessorError], None]] = set()
+        self._failure: Unavailable | None = None
         self._stopped = green.Event()
         self._in_turn = False
         self._retire_timeout_ms = 0
@@ -42,7 +44,7 @@ class LoopEngine:
             protocol, watch=self._watch, unwatch=self._unwatch, wake=lambda: call_soon(self.loop, self.wake)
         )
         self._turn_scheduled = False
-        self._readers = ReaderSet(self.loop, on_readable=self._on_readable)
+        self._readers = ReaderSet(self.loop, on_readable=self._on_readable, on_failure=self._fail)
         self._timer: asyncio.Handle | None = None
         self._timer_due = 0.0  # tracked here because uvloop's handle has no `when` if the timer is already due
         self._closing = False
@@ -64,14 +66,24 @@ class LoopEngine:
             self._turn_scheduled = True
             self.loop.call_soon(self._turn)
 
+    def add_caller(self, on_failure: Callable[[LessorError], None]) -> None:
+        """Call `on_failure` if the engine fails or has failed. A damaged protocol may lose track of a request."""
+        self._callers.add(on_failure)
+        if self._failure is not None:
+            on_failure(ClientClosed(f"the client is closed: {self._failure}"))
+
+    def remove_caller(self, on_failure: Callable[[LessorError], None]) -> None:
+        self._callers.discard(on_failure)
+
     def move_to_running_loop(self) -> None:
         """Continue in the current event loop, because the previous one has been closed.
 
         To the protocol, the time in between is like a pause of the process: its session and leases may have ended.
         """
         self._readers.clear()
+        self._callers.clear()  # their tasks can never continue
         self.loop = running_loop()
-        self._readers = ReaderSet(self.loop, on_readable=self._on_readable)
+        self._readers = ReaderSet(self.loop, on_readable=self._on_readable, on_failure=self._fail)
         self._timer, self._turn_scheduled = None, False
         for descriptor in self._pump.descriptors:
             self._watch(descriptor)
@@ -139,7 +151,7 @@ class LoopEngine:
         try:
             # `threading.Thread` takes a lock that the code interrupted by the garbage collector may be holding.
             native.start_bare_thread(partial(self._shut_down, timeout_ms))
-        except RuntimeError:  # cannot start a new thread
+        except (RuntimeError, MemoryError):  # cannot start a new thread
             self._shut_down(timeout_ms)
 
     def _shut_down(self, timeout_ms: int) -> None:
@@ -149,13 +161,15 @@ class LoopEngine:
             self.end_session(timeout_ms)
             self._pump.run(lambda: self._session_ended, timeout_ms)
             self.protocol.fail_pending_calls()
-        except Exception:
-            log.exception("client shutdown failed")
+        except BaseException as error:  # noqa: BLE001 - reported to every caller
+            self._failure = report_failure(log, "client shutdown failed", error)
+            self._tell_callers(self._failure)
         finally:
-            if (context := self._pump.close()) is not None:
-                sockets.terminate_context(context)
-            self._stopped.set()
-            forget_engine(self)
+            run_all([self._close_sockets, self._stopped.set, partial(forget_engine, self)])
+
+    def _close_sockets(self) -> None:
+        if (context := self._pump.close()) is not None:
+            sockets.terminate_context(context)
 
     def _on_readable(self, *descriptors: int) -> None:
         self._pump.signal(descriptors)
@@ -174,8 +188,6 @@ class LoopEngine:
             self.wake()
             raise
         except BaseException as error:  # noqa: BLE001 - reported to every caller
-            with suppress(MemoryError):
-                log_from_engine(log, logging.ERROR, "the client's engine failed", error=error)
             self._fail(error)
         finally:
             self._in_turn = False
@@ -185,13 +197,18 @@ class LoopEngine:
     def _fail(self, error: BaseException) -> None:
         """Fail all pending requests. If this runs out of memory, retry later."""
         try:
-            unavailable = Unavailable(f"the client's engine failed: {error!r}", indefinite=True)
-            unavailable.__cause__ = error
-            self.stop()
-            self.protocol.fail_all(unavailable)
-            self._pump.losses.flush()
+            self._failure = self._failure or report_failure(log, "the client's engine failed", error)
+            run_all([self.stop, partial(self._tell_callers, self._failure), self._pump.losses.flush])
         except MemoryError:
             self.loop.call_later(FAILURE_RETRY_S, self._fail, error)
+        except (KeyboardInterrupt, SystemExit):
+            raise
+        except BaseException as failure:  # noqa: BLE001 - the callers have been told
+            report_failure(log, "could not clean up after the engine's failure", failure)
+
+    def _tell_callers(self, failure: Unavailable) -> None:
+        """Let the protocol go first, so that a task that wakes up finds its leases lost."""
+        run_all([partial(self.protocol.fail_all, failure), *[partial(each, failure) for each in list(self._callers)]])
 
     def _process_io(self) -> None:
         unsent = self._pump.send(self._pump.step(self._pump.receive()))

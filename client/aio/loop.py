@@ -6,12 +6,14 @@ import weakref
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 import zmq
 
 from ...platforms import native
 from ...transport.waker import make_waker
+
+FailureCallback: TypeAlias = Callable[[BaseException], object]
 
 LOOP_CHECK_INTERVAL_S: Final = 1.0
 """How often a polling thread checks that its loop has not been closed."""
@@ -83,11 +85,17 @@ def call_at_loop_end(method: Callable[[], Awaitable[None]]) -> object:
 
 
 class ReaderSet:
-    """Watches descriptors, and calls `on_readable` in the loop with those that are, or recently were, readable."""
+    """Watches descriptors, and calls `on_readable` in the loop with those that are, or recently were, readable.
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, *, on_readable: Callable[..., object]) -> None:
+    If it needs a thread for that, and the thread fails, it calls `on_failure` in the loop.
+    """
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, *, on_readable: Callable[..., object], on_failure: FailureCallback
+    ) -> None:
         self._loop = loop
         self._on_readable = on_readable
+        self._on_failure = on_failure
         self._registered: list[int] = []
         self._thread: _PollingThread | None = None
 
@@ -96,7 +104,7 @@ class ReaderSet:
             try:
                 self._loop.add_reader(descriptor, self._on_readable, descriptor)
             except NotImplementedError:  # the Proactor loop, the default on Windows
-                self._thread = _PollingThread(self._loop, on_readable=self._on_readable)
+                self._thread = _PollingThread(self._loop, on_readable=self._on_readable, on_failure=self._on_failure)
             else:
                 self._registered.append(descriptor)
                 return
@@ -116,9 +124,12 @@ class ReaderSet:
 class _PollingThread:
     """Polls descriptors on behalf of a loop. It never reads them, so only the loop's thread uses the sockets."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, *, on_readable: Callable[..., object]) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, *, on_readable: Callable[..., object], on_failure: FailureCallback
+    ) -> None:
         self._loop = loop
         self._on_readable = on_readable
+        self._on_failure = on_failure
         self._descriptors: list[int] = []
         self._waker = make_waker()
         self._pending = False  # a callback is scheduled; until it runs, the descriptors stay readable, so skip them
@@ -134,6 +145,18 @@ class _PollingThread:
         self._waker.wake()
 
     def _run(self) -> None:
+        try:
+            self._poll()
+        except BaseException as error:  # noqa: BLE001 - reported in the loop
+            call_soon(self._loop, partial(self._report, error))
+        finally:
+            self._waker.close()
+
+    def _report(self, error: BaseException) -> None:
+        if not self._stopped:
+            self._on_failure(error)
+
+    def _poll(self) -> None:
         waker = self._waker.fileno()
         while not self._stopped and not self._loop.is_closed():
             poller = zmq.Poller()
@@ -145,7 +168,6 @@ class _PollingThread:
                 if descriptors := ready.keys() - {waker}:
                     self._pending = True
                     call_soon(self._loop, partial(self._deliver, descriptors))
-        self._waker.close()
 
     def _deliver(self, descriptors: set[int]) -> None:
         try:

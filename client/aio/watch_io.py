@@ -61,7 +61,9 @@ class WatchIO:
     async def _read_feed(self, feed: Feed, deadline: float) -> None:
         """Wait for the feed until the deadline, and pass on its events. No other method polls its descriptor."""
         if not feed.readable:
-            readers = self._readers = ReaderSet(running_loop(), on_readable=lambda *_: self._wakeup.set())
+            readers = self._readers = ReaderSet(
+                running_loop(), on_readable=lambda *_: self._wakeup.set(), on_failure=self._close
+            )
             readers.add(feed.fileno())
             try:
                 await self._sleep(feed, deadline)

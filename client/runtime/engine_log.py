@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 from ...platforms import native
+from ..errors import Unavailable
 from .process import register_fork_hook
 
 WAIT_S = 0.05
@@ -22,10 +23,22 @@ def log_from_engine(
     logger: logging.Logger, level: int, message: str, *arguments: object, error: BaseException | None = None
 ) -> None:
     """Log a rare message on a thread of its own, or drop it if there is none to be had."""
-    with suppress(RuntimeError, MemoryError):
+    with suppress(Exception):  # a message is never worth stopping the engine for
         _writers[:] = stuck = [writer for writer in _writers if writer.is_alive()]
         if len(stuck) < WRITERS_MAX:
             writer = native.start_thread(partial(logger.log, level, message, *arguments, exc_info=error), "lessor-log")
             _writers.append(writer)
             if not stuck:
                 writer.join(WAIT_S)
+
+
+def report_failure(logger: logging.Logger, message: str, error: BaseException) -> Unavailable:
+    """Log what has stopped an engine if that is possible, and return the error for its callers."""
+    cause = type(error).__name__
+    with suppress(BaseException):  # the callers must be told in any case
+        log_from_engine(logger, logging.ERROR, message, error=error)
+    with suppress(BaseException):
+        cause = repr(error)
+    unavailable = Unavailable(f"{message}: {cause}", indefinite=True)
+    unavailable.__cause__ = error
+    return unavailable

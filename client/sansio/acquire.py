@@ -13,6 +13,7 @@ may still exist in the service, although the client no longer tracks it.
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from operator import attrgetter
 
 from ...core import limits
@@ -38,7 +39,7 @@ from ...core.wire.results import (
 from ..errors import ClientClosed, DirectoryUnusable, Unavailable, make_acquire_timeout, to_error
 from ..resources import format_pool
 from ..states import LeaseState, Loss
-from .calls import Callback, ResultOrError, ignore_result
+from .calls import Callback, ResultOrError, ignore_result, run_all
 from .causes import QUEUED, WaitCause, describe_blockers
 from .held_leases import HeldLeases
 from .records import (
@@ -241,8 +242,7 @@ class AcquireTable:
             self._finish(acquire, ClientClosed(CLOSED, indefinite=indefinite))
 
     def fail(self, error: LessorError) -> None:
-        for acquire in self.list_pending():
-            self._finish(acquire, error)
+        run_all([partial(self._finish, acquire, error) for acquire in self.list_pending()])
 
     def fail_waiting(self, reason: str) -> None:
         """Give up the queued claims, which have no request in flight that could fail."""

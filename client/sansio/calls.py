@@ -1,6 +1,6 @@
 """The record of one request, and the callbacks that receive results."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TypeAlias, TypeVar
 
@@ -27,6 +27,18 @@ ResultCallback: TypeAlias = Callback[Result]
 
 def ignore_result(_: object) -> None:
     """Discard a result that nobody is waiting for."""
+
+
+def run_all(steps: Iterable[Callable[[], object]]) -> None:
+    """Run every step even if some raise, and then raise the first exception."""
+    failure = None
+    for step in steps:
+        try:
+            step()
+        except BaseException as error:  # noqa: BLE001 - raised below
+            failure = failure or error
+    if failure is not None:
+        raise failure
 
 
 @dataclass(slots=True, eq=False, repr=False)

@@ -6,6 +6,7 @@ response from an old session cannot match a pending request.
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from ...core import limits
@@ -33,7 +34,7 @@ from ...core.wire.results import Cancelled, ClaimInfo, ClaimPage, ClaimPhase, No
 from ...core.wire.traits import SESSIONLESS, TRAITS, Resend
 from ..errors import BadRequest, ClientClosed, LessorError, ServiceBusy, Unavailable, to_error
 from ..ticket import pack, unpack
-from .calls import Call, Callback, ResultCallback, ResultOrError, ignore_result
+from .calls import Call, Callback, ResultCallback, ResultOrError, ignore_result, run_all
 from .records import LeaseRecord, outlives_close, record_from_claim
 from .requests import RequestTable
 from .withdrawals import Withdrawals
@@ -235,8 +236,7 @@ class SessionManager:
         """Fail every pending request, by default with ClientClosed."""
         calls = self._take_calls()
         self.withdrawals.clear()
-        for call in calls:
-            call.on_done(error or ClientClosed(CLOSED, indefinite=call.indefinite))
+        run_all([partial(call.on_done, error or ClientClosed(CLOSED, indefinite=call.indefinite)) for call in calls])
 
     def _take_calls(self) -> list[Call]:
         calls, self._blocked = [*self._requests.forget_all(), *self._blocked], {}

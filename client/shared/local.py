@@ -80,7 +80,7 @@ class Lookup:
 
         try:
             self._result = ensure_node(self._directory, known)
-        except Exception as error:  # noqa: BLE001 - reported to the callers that are waiting
+        except BaseException as error:  # noqa: BLE001 - reported to the callers that are waiting
             self.is_abandoned = isinstance(error, AbandonedDirectory)
             self._retry_at_ms = now_ms() + RETRY_MS
             self._result = str(error) or repr(error)

@@ -160,8 +160,13 @@ class SpreadHost:
         if self._list is None:
             self._set_items(self._items)
         else:
-            follow = partial(self._context.copy().run, self._list.follow, self._set_items, self._fail)
-            start_thread(follow, "lessor-spread-list")
+            start_thread(partial(self._context.copy().run, self._follow, self._list), "lessor-spread-list")
+
+    def _follow(self, shard_list: ShardList) -> None:
+        try:
+            shard_list.follow(self._set_items, self._fail)
+        except BaseException as error:  # noqa: BLE001 - the replica would otherwise wait for a list forever
+            self._fail(error)
 
     def _set_items(self, items: dict[Key, Item]) -> None:
         if not items:

@@ -92,7 +92,7 @@ class SpreadRunner(SpreadHost):
                     continue
                 try:
                     self._actions.popleft()()
-                except Exception as error:  # noqa: BLE001 - raised in the caller, once the handlers have stopped
+                except BaseException as error:  # noqa: BLE001 - raised in the caller, once the handlers have stopped
                     self._fail(error)
             relay.close()
             self._set_member_watch(is_wanted=False)
