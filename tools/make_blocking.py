@@ -29,6 +29,7 @@ HANDWRITTEN = {
     "engine.py",
     "task_id.py",
     "loop.py",
+    "preparation.py",
     "scope.py",
     "shard.py",
     "spread_runner.py",

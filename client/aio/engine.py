@@ -23,6 +23,7 @@ from ..sansio.protocol import Protocol
 from ..shared.loss_log import warn_about_collected_client
 from ..shared.sockets import FAILURE_RETRY_S, Pump
 from .loop import ReaderSet, call_soon, is_current_loop, running_loop
+from .preparation import Preparation
 
 log = logging.getLogger(__name__)
 
@@ -41,7 +42,11 @@ class LoopEngine:
         self._retire_timeout_ms = 0
         self._is_collected = False  # the client was dropped, not closed
         self._pump = Pump(
-            protocol, watch=self._watch, unwatch=self._unwatch, wake=lambda: call_soon(self.loop, self.wake)
+            protocol,
+            watch=self._watch,
+            unwatch=self._unwatch,
+            wake=lambda: call_soon(self.loop, self.wake),
+            preparer=Preparation(),
         )
         self._turn_scheduled = False
         self._readers = ReaderSet(self.loop, on_readable=self._on_readable, on_failure=self._fail)

@@ -89,7 +89,7 @@ class Watch(WatchIO):
         """
         async with self._reader_lock():
             try:
-                self._open()
+                await self._open()
                 if not self._state.has_started:
                     await self._poll()
             except Closed:
@@ -106,7 +106,7 @@ class Watch(WatchIO):
         return WatchLog(str(self._state))
 
     async def _next(self, deadline: float | None) -> WatchEvent | None:
-        feed = self._open()
+        feed = await self._open()
         while True:
             event = self._state.pop_event()
             if event is not None:

@@ -12,9 +12,11 @@ from ..errors import LessorError
 from ..runtime.process import check_fork, finalize, register_fork_reset, retain_for_parent
 from ..sansio.calls import ResultCallback
 from ..sansio.watch import WatchState
-from ..shared.feed import Feed
+from ..shared.feed import Feed, has_context
+from ..shared.sockets import PREPARATION_POLL_MS
 from .connection import AsyncConnection
 from .loop import ReaderSet, running_loop
+from .preparation import Preparation
 
 
 class Closed(LessorError):
@@ -28,6 +30,7 @@ class WatchIO:
         self._connection = connection
         self._state = state
         self._feed: Feed | None = None
+        self._preparation = Preparation()
         self._readers: ReaderSet | None = None
         self._closed = False
         self._close_error: BaseException | None = None
@@ -45,13 +48,17 @@ class WatchIO:
         check_fork()
         return self._read_lock
 
-    def _open(self) -> Feed:
-        if self._closed:
-            raise self._close_error or Closed
-        if self._feed is None:
-            self._feed = Feed(self._connection, self._state)
-            self._finalizer = finalize(self, functools.partial(_close_feed, self._feed))
-        return self._feed
+    async def _open(self) -> Feed:
+        while not self._closed:
+            if self._feed is not None:
+                return self._feed
+            protocol = self._connection.protocol
+            if self._preparation.is_ready(protocol.endpoints, needs_context=not has_context(protocol)):
+                self._feed = Feed(self._connection, self._state, self._preparation.make_context)
+                self._finalizer = finalize(self, functools.partial(_close_feed, self._feed))
+            else:
+                await asyncio.sleep(PREPARATION_POLL_MS / 1000)
+        raise self._close_error or Closed
 
     def _set_interrupt(self, interrupt: ResultCallback) -> bool:
         """Register the callback through which `_close` ends a request. Return False if the watch is already closed."""
@@ -109,6 +116,7 @@ class WatchIO:
             self._finalizer.detach()
         self._feed = self._readers = self._interrupt = self._finalizer = None
         self._wakeup, self._read_lock = asyncio.Event(), asyncio.Lock()
+        self._preparation = Preparation()
 
 
 def _close_feed(feed: Feed) -> None:

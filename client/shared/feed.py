@@ -1,6 +1,7 @@
 """Subscribes a watch to the event feeds of all nodes. Feed events are only hints that something has changed."""
 
 import weakref
+from collections.abc import Callable
 
 from ...core.effects import Role
 from ...core.endpoints import for_role
@@ -17,8 +18,8 @@ from .connection import BaseConnection
 class _SharedContext:
     """A reference-counted ZeroMQ context, shared by all watches of one client."""
 
-    def __init__(self, credentials: Credentials | None) -> None:
-        self.context = sockets.make_context(credentials)
+    def __init__(self, context: sockets.Context, credentials: Credentials | None) -> None:
+        self.context = context
         self.credentials = credentials
         self.references = 0
 
@@ -35,10 +36,21 @@ def _replace_lock() -> None:
 register_fork_hook(_replace_lock)
 
 
+def has_context(protocol: Protocol) -> bool:
+    """Return whether a new feed can share the context of another."""
+    return protocol in _contexts
+
+
 class Feed:
     """A subscription to the watched namespace and path on every node. Only one thread may read it."""
 
-    def __init__(self, connection: BaseConnection, state: WatchState) -> None:
+    def __init__(
+        self,
+        connection: BaseConnection,
+        state: WatchState,
+        make_context: Callable[[Credentials | None], sockets.Context] = sockets.make_context,
+    ) -> None:
+        self._make_context = make_context
         self._protocol = connection.protocol  # replaced on fork, so a child never shares a context with its parent
         self._namespace, self._path = state.namespace, state.path
         self._subscribe()
@@ -54,7 +66,7 @@ class Feed:
         with _lock:
             shared = _contexts.get(self._protocol)
             if shared is None or shared.credentials != credentials:
-                shared = _contexts[self._protocol] = _SharedContext(credentials)
+                shared = _contexts[self._protocol] = _SharedContext(self._make_context(credentials), credentials)
             shared.references += 1
         self._shared: _SharedContext | None = shared
         self._subscriber = FeedSubscriber(shared.context, *feeds, namespace=self._namespace, path=self._path)
