@@ -25,6 +25,7 @@ ASYNC_DIR, SYNC_DIR = ROOT / "client" / "aio", ROOT / "client" / "sync"
 
 HANDWRITTEN = {
     "__init__.py",
+    "cancelled_work.py",
     "connection.py",
     "engine.py",
     "task_id.py",
@@ -160,7 +161,8 @@ def strip_asyncio_only(source: str) -> str:
 
 
 def convert_code(code: str) -> str:
-    """Remove `async`, `await`, `Awaitable` and `Coroutine`, and apply NAMES."""
+    """Remove `async`, `await`, `Awaitable`, `Coroutine` and a shield around a simple call, and apply NAMES."""
+    code = re.sub(r"asyncio\.shield\((\w+\([^()]*\))\)", r"\1", code)
     code = code.replace("Coroutine[Any, Any, ", "Awaitable[")
     starts = line_starts(code)
     tokens = list(tokenize.generate_tokens(io.StringIO(code).readline))

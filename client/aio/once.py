@@ -29,6 +29,7 @@ from ..shared.origins import get_origin
 from ..shared.recipes import SKIPPED, Skipped
 from ..shared.stored_results import decode_result, encode_result, fetch_result, find_other_origin
 from ..warnings import warn_caller
+from .cancelled_work import warn_if_cancelled  # asyncio only
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
 from .lock import Lock
@@ -98,6 +99,10 @@ def once(
     A concurrent duplicate waits, and runs the function only if the first call raises or dies. A crash just after the
     work, before the mark is set, therefore repeats the work.
 
+    In asyncio, a call that is cancelled frees its lock and leaves no mark, so a retry repeats the work. If the function
+    had started, the client logs a warning. A web server may cancel a view whose caller hangs up, so shield the call
+    there. docs/reference/runtimes.md#cancellation has a helper that also keeps the request open until the work ends.
+
     A database transaction must begin and end inside the function, or a rollback could undo work that is marked as
     done. lessor's Django app checks that.
 
@@ -162,9 +167,9 @@ def once(
     ...     @lessor.aio.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=40)
     ...     async def handle(event_id):
     ...         return "handled"
-    ...     print(await handle(1), await handle(1), await handle(2))
+    ...     print([await asyncio.shield(handle(event_id)) for event_id in (1, 1, 2)])
     >>> run(example)
-    handled SKIPPED handled
+    ['handled', SKIPPED, 'handled']
     """
     check_flag("cancel_on_loss", cancel_on_loss)  # asyncio only
     check_flag("replay", replay)
@@ -211,7 +216,9 @@ class _Once:
         @functools.wraps(function)
         async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
             async def work() -> R:
-                return ensure_done(function, await function(*args, **kwargs))
+                result = function(*args, **kwargs)
+                result = warn_if_cancelled(result, options.resources[0].path)  # asyncio only
+                return ensure_done(function, await result)
 
             options = self._options
             if name_of is not None:
@@ -291,7 +298,9 @@ class _ReadingOnce(_Once):
         async def work() -> R:
             if connection.protocol.state_version < versions.STORED_RESULTS:  # as reported with the grant
                 await read()  # raises ClusterTooOld, unless the upgrade is under way
-            return ensure_done(function, await function(*args, **kwargs))
+            result = function(*args, **kwargs)
+            result = warn_if_cancelled(result, path)  # asyncio only
+            return ensure_done(function, await result)
 
         client, path, deadline_ms = self._client.get(), options.resources[0].path, now_ms() + options.wait_ms
         connection = client._connection  # noqa: SLF001 - package-private

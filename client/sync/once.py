@@ -159,8 +159,8 @@ def once(
     >>> @lessor.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=40)
     ... def handle(event_id):
     ...     return "handled"
-    >>> print(handle(1), handle(1), handle(2))
-    handled SKIPPED handled
+    >>> print([handle(event_id) for event_id in (1, 1, 2)])
+    ['handled', SKIPPED, 'handled']
     """
     check_flag("replay", replay)
     if fingerprint is not None and not callable(fingerprint):
@@ -202,7 +202,8 @@ class _Once:
         @functools.wraps(function)
         def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
             def work() -> R:
-                return ensure_done(function, function(*args, **kwargs))
+                result = function(*args, **kwargs)
+                return ensure_done(function, result)
 
             options = self._options
             if name_of is not None:
@@ -275,7 +276,8 @@ class _ReadingOnce(_Once):
         def work() -> R:
             if connection.protocol.state_version < versions.STORED_RESULTS:  # as reported with the grant
                 read()  # raises ClusterTooOld, unless the upgrade is under way
-            return ensure_done(function, function(*args, **kwargs))
+            result = function(*args, **kwargs)
+            return ensure_done(function, result)
 
         client, path, deadline_ms = self._client.get(), options.resources[0].path, now_ms() + options.wait_ms
         connection = client._connection  # noqa: SLF001 - package-private

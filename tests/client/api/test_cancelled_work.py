@@ -1,0 +1,67 @@
+"""A cancelled call of `aio.once` warns if, and only if, its function was running."""
+
+import asyncio
+
+import pytest
+
+import lessor
+from lessor.client.shared import client_ref, settings
+
+from ..loops import run_with_client, until
+
+WARNING = "was cancelled while it was running"
+
+ENTRY_POINTS = {
+    "client": lambda client: client.once,
+    "module": lambda _: lessor.aio.once,
+    "default client": lambda _: lessor.aio.default_client().once,
+}
+
+
+@pytest.fixture(autouse=True)
+def default_client(node, client, monkeypatch):
+    monkeypatch.setattr(settings, "_configured", None)
+    monkeypatch.setattr(client_ref, "_pool", {})
+    lessor.configure(node.endpoints, client.namespace)
+
+
+@pytest.mark.parametrize("options", [{}, {"replay": True}], ids=["plain", "replay"])
+@pytest.mark.parametrize("entry", ENTRY_POINTS)
+def test_only_started_work_is_reported(node, client, caplog, entry, options):
+    async def body(other):
+        started = asyncio.Event()
+
+        @ENTRY_POINTS[entry](other)(("charge", "k1"), keep=600, **options)
+        async def charge():
+            started.set()
+            await asyncio.Event().wait()
+
+        async def is_queued():
+            return len(await other.describe(("charge", "k1"))) == 2
+
+        running = asyncio.create_task(charge())
+        await started.wait()
+        waiting = asyncio.create_task(charge())
+        await until(is_queued, "the duplicate waits")
+        for task, count in ((waiting, 0), (running, 1)):
+            task.cancel()
+            await asyncio.wait([task])
+            assert (task.cancelled(), caplog.text.count(WARNING)) == (True, count)
+        assert "('charge', 'k1')" in caplog.text
+        assert "asyncio.shield" in caplog.text
+        assert await other.wait_free(("charge", "k1"), timeout=50)
+
+    run_with_client(node, client.namespace, body)
+
+
+def test_work_that_has_ended_is_not_reported(node, client, caplog):
+    async def body(other):
+        @other.once("charge", keep=600)
+        async def charge():
+            asyncio.current_task().cancel()  # takes effect while the mark is being set
+
+        await asyncio.wait([asyncio.create_task(charge())])
+        assert await charge() is lessor.SKIPPED
+
+    run_with_client(node, client.namespace, body)
+    assert WARNING not in caplog.text
