@@ -138,7 +138,7 @@ def test_the_blocking_lock_warns_inside_an_event_loop_only_if_it_has_to_wait(cli
 @pytest.mark.parametrize("name", ["lock", "try_lock", "once", "rate_limit", "lock_any"])
 def test_the_example_in_the_docstring_runs(module, name):
     function = getattr(module, name)
-    names = {"lessor": lessor, "run": lambda example: asyncio.run(example(None))}
+    names = {"asyncio": asyncio, "lessor": lessor, "run": lambda example: asyncio.run(example(None))}
     example = doctest.DocTestParser().get_doctest(function.__doc__, names, function.__name__, None, 0)
     failed, attempted = doctest.DocTestRunner().run(example)
     assert attempted
