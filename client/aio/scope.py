@@ -1,12 +1,19 @@
 """Cancels the body of an `async with` statement when what it relies on is lost."""
 
 import asyncio
+import logging
 
 from ...core.text import format_name
 from ..errors import LeaseLost
+from ..runtime.engine_log import log_from_engine
 from ..sansio.records import LeaseRecord
 from ..shared.lease import BaseLease
 from ..states import LeaseState, format_loss
+from ..warnings import is_first_warning
+
+log = logging.getLogger("lessor.client.lock")
+
+_REMEDY = "enter the block in the task that does the work"
 
 
 class BlockCanceller:
@@ -19,11 +26,19 @@ class BlockCanceller:
         self._block_task = asyncio.current_task()
         self._initial_cancelling = self._block_task.cancelling() if self._block_task else 0
         self._cancelled = self._stopped = False
+        self._message = ""
 
     def cancel_block(self, message: str) -> None:
         """Cancel the block, at most once, and never after `stop`."""
-        if self._block_task is not None and not self._stopped:
-            self._cancelled = self._stopped = True
+        if self._block_task is None or self._stopped:
+            return
+        self._stopped, self._message = True, message
+        if self._block_task.done() or self._block_task.get_loop().is_closed():
+            if is_first_warning("block_task_ended", message):
+                text = "%s, but its block cannot be cancelled, because the task that entered it has ended; %s"
+                log_from_engine(log, logging.WARNING, text, message, _REMEDY)
+        else:
+            self._cancelled = True
             self._block_task.cancel(message)
 
     def stop(self) -> None:
@@ -34,6 +49,11 @@ class BlockCanceller:
         if not self._cancelled or self._block_task is None:
             return False
         self._cancelled = False
+        has_moved = asyncio.current_task(self._block_task.get_loop()) not in (self._block_task, None)
+        is_dropped = isinstance(error, GeneratorExit)  # asyncio closes a dropped generator in a task of its own
+        if has_moved and not is_dropped and is_first_warning("block_moved", self._message):
+            text = "%s, so lessor cancelled the task that entered the block, but another task was running it; %s"
+            log.warning(text, self._message, _REMEDY)
         return self._block_task.uncancel() <= self._initial_cancelling and isinstance(error, asyncio.CancelledError)
 
 
