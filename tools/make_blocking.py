@@ -34,6 +34,7 @@ HANDWRITTEN = {
     "scope.py",
     "shard.py",
     "spread_runner.py",
+    "stopped_loop.py",
     "watch_io.py",
     "recipes/__init__.py",
     "recipes/monitor.py",

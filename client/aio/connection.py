@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import logging
 import os
 import weakref
 from collections import deque
@@ -23,8 +24,12 @@ from ..shared.callbacks import Callbacks, call_safely
 from ..shared.client_ref import drop_clients_of
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
 from ..shared.waiting import Wait
+from ..warnings import is_first_warning
 from .engine import LoopEngine
 from .loop import call_at_loop_end, call_soon, check_not_trio, is_current_loop, running_loop
+from .stopped_loop import StoppedLoopCheck
+
+log = logging.getLogger("lessor.client.shared.notify")
 
 R = TypeVar("R")
 H = TypeVar("H")
@@ -50,6 +55,7 @@ class AsyncConnection(BaseConnection):
         self._deferred_closes: list[asyncio.Future[None]] = []
         self._finalizer: weakref.finalize[..., Any] | None = None
         self._loop_end_hook: object = None
+        self._stopped_loop_check: StoppedLoopCheck | None = None
         self._undelivered: dict[object, Callable[[], None]] = {}  # how to abandon each pending `request_leases`
         self._steps: deque[Callable[[], object]] = deque()  # not left to the loop, which may be closed first
         self._register()
@@ -186,7 +192,16 @@ class AsyncConnection(BaseConnection):
         self._callback_tasks.discard(task)
         if not task.cancelled():
             call_safely(task.result)  # logs the exception, if any
+        elif is_first_warning("cancelled_callback"):
+            log.warning(
+                "a callback was cancelled before it had finished, probably by the end of its event loop; have your "
+                "main coroutine wait for it, or do its work there. This warning is not repeated"
+            )
         self._run_callbacks(remaining)
+
+    def warn_if_loop_stops(self, record: LeaseRecord, option: str) -> None:
+        if self._stopped_loop_check is not None:
+            self._stopped_loop_check.add(record, option)
 
     def make_event(self) -> asyncio.Event:
         return _Event()
@@ -248,6 +263,7 @@ class AsyncConnection(BaseConnection):
         if self._current_engine is None:
             self.protocol.now_ms = now_ms()
             self._current_engine = LoopEngine(self.protocol)
+            self._stopped_loop_check = StoppedLoopCheck(self._current_engine)
             self._finalizer = retire_when_collected(self, self._current_engine)
             self._loop_end_hook = call_at_loop_end(self._on_loop_end)
             register_worker_finalizer()
@@ -290,7 +306,7 @@ class AsyncConnection(BaseConnection):
     def _abandon_engine(self) -> None:
         retain_for_parent((self._engine, self.protocol, self._callback_tasks, self._loop_end_hook, self._undelivered))
         self._undelivered, self._steps = {}, deque()
-        self._current_engine = self._close_task = None
+        self._current_engine = self._close_task = self._stopped_loop_check = None
         self._callback_tasks = set()
         self._adoption_lock = native.allocate_rlock()
         if self._finalizer is not None:

@@ -132,7 +132,8 @@ class Keeper:
         log_from_engine(
             log,
             logging.WARNING,
-            "the keeper of %s has exited (status %d); the lease is now renewed only while this process can get the GIL",
+            "the keeper of %s has exited (status %d); the lease is now renewed only while this process can get the "
+            "GIL, and on_lost cannot act without it either; check the keeper's output on stderr",
             format_name(self._record.path),
             self._process.returncode,
         )

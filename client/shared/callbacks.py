@@ -30,6 +30,22 @@ def call_safely(callback: Callable[[], object]) -> object:
         return None
 
 
+def run_callbacks_in_thread(callbacks: Callbacks) -> None:
+    """Like `run_callbacks`, for a thread that `sys.exit` would end in silence, without stopping the program."""
+    remaining = iter(callbacks)
+    while True:
+        try:
+            run_callbacks(remaining)
+        except (SystemExit, KeyboardInterrupt) as error:
+            log.warning(
+                "a callback raised %s, which cannot stop the program, because callbacks run in a separate thread; to "
+                "stop it after a loss, pass on_lost='terminate' or 'kill', or set an event that the main thread checks",
+                type(error).__name__,
+            )
+        else:
+            return
+
+
 def run_callbacks(callbacks: Callbacks) -> None:
     """Run callbacks without an event loop."""
     for callback in callbacks:

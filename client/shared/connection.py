@@ -17,7 +17,7 @@ from ..runtime.process import check_fork, register_fork_reset, retain_for_parent
 from ..runtime.process_exit import Spread, shutdown_at_exit
 from ..sansio.calls import Callback
 from ..sansio.protocol import Protocol
-from ..sansio.records import AcquireCallback, LeaseTerms
+from ..sansio.records import AcquireCallback, LeaseRecord, LeaseTerms
 from ..states import Loss
 from .callbacks import Callbacks
 from .waiting import Wait
@@ -162,6 +162,9 @@ class BaseConnection:
     def make_event(self) -> SettableEvent:
         """Create a threading or asyncio event, whichever suits this client."""
         raise NotImplementedError
+
+    def warn_if_loop_stops(self, record: LeaseRecord, option: str) -> None:
+        """Warn if the lease expires while `option` cannot react, because the client's event loop is not running."""
 
     def abandon_stranded_calls(self) -> None:
         """Give up the claims of callers that can never continue, because their event loop has been closed."""

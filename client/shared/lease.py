@@ -62,7 +62,7 @@ class BaseLease:
         self._released_while_held = False  # the protocol may not have processed the release yet
         self._keeper: Keeper | None = None
         if on_lost is not None:
-            self._add_hook(make_loss_hook(connection, on_lost=on_lost, make_lease=type(self)))
+            self._set_loss_action(on_lost, has_keeper=keeper)
         if keeper:
             self._start_keeper(SIGNALS[normalize(on_lost)] if isinstance(on_lost, str) else 0)
 
@@ -241,12 +241,21 @@ class BaseLease:
                 record.resources = original
             raise
 
+    def _set_loss_action(self, on_lost: LossAction[Self], *, has_keeper: bool) -> None:
+        from .fork_warning import warn_on_fork  # noqa: PLC0415 - a plain lock does not need this module
+
+        self._add_hook(make_loss_hook(self._connection, on_lost=on_lost, make_lease=type(self)))
+        self._add_hook(warn_on_fork(self._record))
+        if not (has_keeper and isinstance(on_lost, str)):  # a keeper sends the signal by itself
+            self._connection.warn_if_loop_stops(self._record, "on_lost")
+
     def _on_change(self, callback: Callable[[Self, LeaseState], object]) -> None:
         self._check_callback(callback, arguments=2)
         self._subscribe(
             register=lambda notifier: notifier.add_callback(callback),
             if_ended=lambda: post(self._connection, [partial(callback, self, self.state)]),
         )
+        self._connection.warn_if_loop_stops(self._record, "on_change")
 
     def _on_contended(self, callback: Callable[[Self], object]) -> None:
         self._check_callback(callback, arguments=1)

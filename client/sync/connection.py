@@ -17,7 +17,7 @@ from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalize
 from ..runtime.task_ids import running_loop_id
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
-from ..shared.callbacks import Callbacks, run_callbacks
+from ..shared.callbacks import Callbacks, run_callbacks, run_callbacks_in_thread
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
 from ..shared.waiting import Wait
 from .engine import Engine
@@ -197,7 +197,7 @@ class BlockingConnection(BaseConnection):
         if self._hub is not None and green.spawn(self._hub, partial(run_callbacks, callbacks)):
             return True
         try:
-            native.start_thread(partial(run_callbacks, callbacks), "lessor-tell", runs_user_code=True)
+            native.start_thread(partial(run_callbacks_in_thread, callbacks), "lessor-tell", runs_user_code=True)
         except RuntimeError:
             log.exception("cannot start a thread to run lease callbacks")
             return False
