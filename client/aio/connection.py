@@ -287,6 +287,8 @@ class AsyncConnection(BaseConnection):
     def abandon_stranded_calls(self) -> None:
         engine = self._engine
         with self._adoption_lock:
+            if engine is not None and engine.loop.is_closed():
+                engine.forget_callers()
             while self._undelivered and engine is not None and not engine.ended and engine.loop.is_closed():
                 self.run_step(self._undelivered.popitem()[1])
 

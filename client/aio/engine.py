@@ -80,13 +80,16 @@ class LoopEngine:
     def remove_caller(self, on_failure: Callable[[LessorError], None]) -> None:
         self._callers.discard(on_failure)
 
+    def forget_callers(self) -> None:
+        """Let go of the tasks of a closed event loop, which would keep the client alive."""
+        self._callers.clear()
+
     def move_to_running_loop(self) -> None:
         """Continue in the current event loop, because the previous one has been closed.
 
         To the protocol, the time in between is like a pause of the process: its session and leases may have ended.
         """
         self._readers.clear()
-        self._callers.clear()  # their tasks can never continue
         self.loop = running_loop()
         self._readers = ReaderSet(self.loop, on_readable=self._on_readable, on_failure=self._fail)
         self._timer, self._turn_scheduled = None, False
