@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from ..docs.manual import example
+from ..support import waiting
 from ..support.sockets import HOST
 from ..support.waiting import until
 from .recipe import SOON_S, Recipe
@@ -37,6 +38,7 @@ class Shop:
         site.write("shop/__init__.py", "")
         site.write("shop/models.py", MODELS)
         site.write("asgi.py", (Path(__file__).parent / "programs/django_payments.py").read_text())
+        site.write("waiting.py", Path(waiting.__file__).read_text())
         site.write("notes", "")
         self.query("CREATE TABLE shop_account AS SELECT 1 AS id, 0 AS balance")
 

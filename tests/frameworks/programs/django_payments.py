@@ -3,7 +3,6 @@
 import logging
 import os
 import sys
-import time
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -12,6 +11,7 @@ from django.conf import settings
 from django.core.asgi import get_asgi_application
 from django.core.signals import request_finished
 from django.urls import path
+from waiting import until
 
 
 def note(event):
@@ -21,8 +21,7 @@ def note(event):
 
 def charge(*_, **__):
     note("charging")
-    while not Path("let-go").exists():
-        time.sleep(0.01)
+    until(Path("let-go").exists, "the test lets the charge end")
     if Path("decline").exists():
         Path("decline").unlink()
         raise ValueError("the card was declined")
@@ -47,9 +46,9 @@ django.setup()
 request_finished.connect(lambda **_: note("finished"), weak=False)
 sys.modules["shop"].payments = SimpleNamespace(charge=charge)
 
-from shop.async_checkout import pay  # noqa: E402 - it needs the settings
+from shop.async_checkout import pay_async  # noqa: E402 - it needs the settings
 
-urlpatterns = [path("<int:account_id>", pay)]
+urlpatterns = [path("<int:account_id>", pay_async)]
 django_app = get_asgi_application()
 
 
