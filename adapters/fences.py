@@ -108,7 +108,7 @@ class Fences(Generic[L]):
             lease.check()
             if lease in ever_borrowed:
                 self._guard.check_reuse()
-        self._findings.kept.clear()
+        self._findings.is_current = False
         # If a parent was unlocked, the new row would look like a successor's.
         for parent in dict.fromkeys(parent for pair in pairs for parent in self._list_parents(*pair)):
             self._lock(*parent)
@@ -126,7 +126,7 @@ class Fences(Generic[L]):
             if lease in ever_borrowed:
                 check_before_commit(lease)
         self.forget_confirmations()
-        self._findings.kept.clear()
+        self._findings.is_current = False
         for resource, lease in self._found:
             self._lock(resource, lease)
         if fences := [found.fence for found in self._found.values()]:
@@ -167,7 +167,8 @@ class Fences(Generic[L]):
     def _lock(self, resource: Resource, lease: L) -> _Found:
         earlier = self._found.get((resource, lease))
         fence = self._make_fence(resource, lease) if earlier is None else earlier.fence
-        fence.is_reused, previous_lock = lease in ever_borrowed, fence.lock
+        fence.is_reused |= lease in ever_borrowed
+        previous_lock = fence.lock
         try:
             tokens = self._lock_in_database(fence, lease, None if earlier is None else earlier.tokens)
             last_commit = None if fence.lock is None else find_last_commit(lease, fence.lock.database)

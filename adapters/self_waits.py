@@ -50,7 +50,7 @@ class OpenTransaction:
         own = [other for other in others if other is not None and other is not self and other._is_callers()]  # noqa: SLF001 - the same class
         for other in own:
             lock = other._locks.get(lease)  # noqa: SLF001 - likewise
-            if lock is not None and self._may_share_server(lease, lock) and is_blocked_by(lock):
+            if lock is not None and is_blocked_by(lock):
                 raise _make_error(lease)
         try:
             yield
@@ -58,10 +58,6 @@ class OpenTransaction:
             if any(_is_same_file(self._file, other._file) for other in own):  # noqa: SLF001 - likewise
                 raise _make_error(lease) from error
             raise
-
-    def _may_share_server(self, lease: BaseLease, lock: PathLock) -> bool:
-        """Return whether another transaction's lock is in PostgreSQL, and not known to be in another database."""
-        return bool(lock.database) and lock.database == self._locks.get(lease, lock).database
 
 
 def _is_same_file(left: str | None, right: str | None) -> bool:

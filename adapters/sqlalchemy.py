@@ -485,7 +485,9 @@ class _LockedTransaction(Generic[L]):
 
     def _confirm_part(self, session: Session) -> None:
         if self._connection.in_nested_transaction() and not session.in_nested_transaction():  # it ends a savepoint
-            self.fences[0].confirm(self._joined.get(cast(SessionTransaction, session.get_transaction()), ()))
+            leases = self._joined.get(cast(SessionTransaction, session.get_transaction()), set())
+            _check_own_leases(leases)
+            self.fences[0].confirm(leases)
 
     def commit(self) -> None:
         self.is_ending = True
@@ -503,16 +505,7 @@ class _LockedTransaction(Generic[L]):
     def _check(self) -> None:
         if not getattr(self._connection.connection.driver_connection, "in_transaction", True):
             return  # releasing a savepoint has committed, as it does if sqlite3 had not issued BEGIN before it
-        for lease in self.fences[0].leases:
-            if lease in ever_borrowed:
-                continue  # `verify` checks it, for both adapters
-            if was_released(lease):
-                raise LockMisused(
-                    f"{format_name(lease.path)} was released before the commit; call lock_transaction without `with`, "
-                    "and let the transaction release the lease; to commit in an atexit handler, register it after "
-                    "importing lessor"
-                )
-            lease.check()
+        _check_own_leases(self.fences[0].leases)
         for fences in self.fences:
             fences.verify()
 
@@ -531,6 +524,19 @@ class _LockedTransaction(Generic[L]):
         self.listeners.close()
         _end(self.users, self._release)
         self._finalizer.detach()
+
+
+def _check_own_leases(leases: set[L]) -> None:
+    for lease in leases:
+        if lease in ever_borrowed:
+            continue  # `Fences` checks it, for both adapters
+        if was_released(lease):
+            raise LockMisused(
+                f"{format_name(lease.path)} was released before the commit; call lock_transaction without `with`, and "
+                "let the transaction release the lease; to commit in an atexit handler, register it after importing "
+                "lessor"
+            )
+        lease.check()
 
 
 def _check_wrapped(connection: Connection) -> None:

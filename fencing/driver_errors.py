@@ -22,8 +22,9 @@ class StaleSnapshot(GuardBusy):
 
     def __str__(self) -> str:
         return (
-            f"this transaction may not see what the previous holder of {self.name!r} committed; roll it back and retry "
-            "it, preferably taking the lock before its first query"
+            f"this transaction may not see what the previous holder of {self.name!r} committed, or another transaction "
+            "under the same lease; roll it back and retry it, preferably taking the lock before its first query or "
+            "savepoint"
         )
 
 

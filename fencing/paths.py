@@ -10,7 +10,7 @@ locks, any successor must wait for this transaction.
 
 import hashlib
 from collections.abc import Callable
-from itertools import accumulate
+from itertools import accumulate, count
 from typing import Any, Final, NamedTuple
 
 from ..core.errors import BadRequest
@@ -27,27 +27,39 @@ INDEX: Final = "lessor_fencing_paths"
 
 
 class PathLock(NamedTuple):
-    """How the database describes a transaction's lock on a path. It changes if the lock was lost in between."""
+    """Identifies a transaction's lock on a path. It changes if the lock was lost in between."""
 
-    version: str
-    """PostgreSQL's IDs of the transaction and of the subtransaction that wrote the row, or SQLite's `data_version`.
+    version: int
+    """The lock's stamp on PostgreSQL (see `Findings`), or SQLite's `data_version`.
 
     SQLite's changes only if another connection has committed, without which a lost lock does no harm.
     """
-    database: str = ""
-    """On PostgreSQL, the name of the database and the start time of its server."""
+    database: str
+    """PostgreSQL's name for the database, or SQLite's file. Two servers may use the same name."""
     backend: int = 0
     """On PostgreSQL, the process that holds the lock."""
 
 
 class Findings:
-    """What the fences of one transaction have found out, so that each of them need not ask again."""
+    """What the fences of one transaction have found out, so that each of them need not ask again.
+
+    On PostgreSQL, each lock writes a new *stamp* to a setting that is local to the transaction. A rollback to a
+    savepoint, or a commit, undoes that together with the lock, so the setting names the latest lock that is still held.
+    """
 
     def __init__(self) -> None:
         self.confirmed: set[tuple[str, int]] = set()
         """The namespace and token of each lease that the service has confirmed since its paths were last locked."""
-        self.kept: set[PathLock] = set()
-        """The locks that PostgreSQL still has. Clear this whenever the application may have run a statement."""
+        self.stamps: dict[int, None] = {}
+        """Those of the locks that are still held, from the earliest."""
+        self.is_current = False
+        """Whether `stamps` is. Reset this whenever the application may have run a statement."""
+
+    def drop_stamps_after(self, latest: int) -> None:
+        """Forget the locks that have been lost, which is all of them if `latest` is not one of these."""
+        while self.stamps and next(reversed(self.stamps)) != latest:
+            self.stamps.popitem()
+        self.is_current = True
 
 
 class Fence:
@@ -70,7 +82,7 @@ class Fence:
         self.is_covered = False
         """Whether the same lease fences a path above. Each check of that path must come before the one of this path."""
         self.is_reused = False
-        """Whether the token may have been committed before.
+        """Whether the token may have been committed before. It never becomes False again.
 
         Finding it in the row then does not show that the row is locked, and a successor that compares tokens cannot see
         the next commit. So the service is asked while the path is locked. A successor with an older snapshot fails on
@@ -96,11 +108,6 @@ class Fence:
         if (lock is None or lock != self.lock) and not self.is_covered:
             self.findings.confirmed.discard(self._lease)
         self.lock = lock
-
-    def mark_kept(self) -> None:
-        """Record that the lock has lasted. So have all others of its subtransaction."""
-        if self.lock is not None:
-            self.findings.kept.add(self.lock)
 
     def may_pass_floor(self) -> bool:
         """Return whether the token counts although its row is missing. A long job's row is among the first pruned."""
@@ -164,10 +171,9 @@ class PathGuard(SqlGuard):
 
     def _lock_path(self, connection: DbApiConnection, fence: Fence, _earlier: Tokens | None) -> Tokens:
         own = self._lock_row(connection, fence.name)
-        columns = f"{_AGGREGATES}, (SELECT data_version FROM pragma_data_version)"
-        select = _select_related(fence, "name >= {low} AND name < {high}", columns)
-        *related, version = self._query_row(connection, select, **fence.ancestors, **fence.bounds)
-        fence.set_lock(PathLock(str(version)))
+        select = _select_related(fence, "name >= {low} AND name < {high}", f"{_AGGREGATES}, {_SQLITE_LOCK}")
+        *related, version, file = self._query_row(connection, select, **fence.ancestors, **fence.bounds)
+        fence.set_lock(PathLock(version, file))
         if not own and fence.may_pass_floor():
             self._execute(connection, self._statements.store, name=fence.name, token=fence.token)
             own = self._read_newest(connection, fence.name, own)
@@ -181,6 +187,9 @@ class PathGuard(SqlGuard):
 
 
 _AGGREGATES: Final = "coalesce(max(token), 0), coalesce(sum(token & 4294967295), 0)"  # SQLite's sums can overflow
+_SQLITE_LOCK: Final = (
+    "(SELECT data_version FROM pragma_data_version), (SELECT file FROM pragma_database_list WHERE seq = 0)"
+)
 
 
 def _select_related(fence: Fence, is_below: str, columns: str) -> str:
@@ -193,9 +202,10 @@ class PostgreSqlPathGuard(PathGuard):
     """Locks paths with advisory locks. Under READ COMMITTED, locking and verifying take one statement each."""
 
     _IS_BELOW: Final = "name ~>=~ {low} AND name ~<~ {high}"
-    _DATABASE: Final = (
-        "concat(current_database(), to_char(pg_postmaster_start_time() AT TIME ZONE 'UTC', ' J SSSS US'))"
-    )
+    _STAMP: Final = "CAST(concat('0', current_setting('lessor.stamp', true)) AS bigint)"  # NULL or empty if unset
+    _stamps: Final = count(1)
+
+    _database: str | None = None
 
     def lock(self, connection: DbApiConnection, fence: Fence, earlier: Tokens | None) -> Tokens:
         try:
@@ -205,40 +215,54 @@ class PostgreSqlPathGuard(PathGuard):
             raise
 
     def is_blocked_by(self, connection: DbApiConnection, fence: Fence, lock: PathLock) -> bool:
+        if not lock.backend:
+            return False
+        if self._database is None:
+            [self._database] = self._query_row(connection, "SELECT current_database()")
+        if self._database != lock.database:
+            return False
         keys = _make_keys(fence)
         own_key, all_keys = "CAST({name_lock} AS bigint)", ", ".join([f"CAST({{{key}}} AS bigint)" for key in keys])
         select = (
-            f"SELECT count(*), {self._DATABASE} FROM "
+            "SELECT count(*) FROM "
             "(SELECT *, (CAST(classid AS bigint) << 32) | CAST(objid AS bigint) AS lock_key FROM pg_locks) AS locks "
             "WHERE locktype = 'advisory' AND objsubid = 1 AND granted AND pid = {backend} AND pid <> pg_backend_pid() "
+            "AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) "
             f"AND (lock_key = {own_key} OR (lock_key IN ({all_keys}) AND mode = 'ExclusiveLock'))"
         )
-        count, database = self._query_row(connection, select, backend=lock.backend, **keys)
-        return bool(count) and database == lock.database
+        return bool(self._query_row(connection, select, backend=lock.backend, **keys)[0])
 
     def _lock_path(self, connection: DbApiConnection, fence: Fence, earlier: Tokens | None) -> Tokens:
         if earlier is None:
-            return self._check_write(connection, fence, *self._write(connection, fence), is_first=True)
-        is_compared = earlier is not UNREAD and not fence.is_reused  # rather than confirmed by the service
-        if fence.lock not in fence.findings.kept or (is_compared and not fence.is_covered):
-            if is_compared:
-                # A statement does not see what was committed while it waited for its locks, so a later read must.
-                found = self._read(connection, fence)
-                if found.own == fence.token and found.transaction == earlier.transaction:  # so the locks are still held
-                    fence.mark_kept()
-                    return found
-            if written := self._write(connection, fence):
-                found = self._check_write(connection, fence, *written, is_first=False)
-                return found if found is UNREAD else self._read(connection, fence)._replace(own=found.own)
-            fence.mark_kept()
-        if earlier is UNREAD:
-            self._confirm(connection, fence)
-            return earlier
-        return earlier._replace(own=fence.token)
+            return self._write(connection, fence, is_first=True)
+        if (
+            earlier is not UNREAD
+            and not fence.is_reused
+            and not (fence.is_covered and self._is_kept(connection, fence))
+        ):
+            # A statement does not see what was committed while it waited for its locks, so only a later read counts.
+            found = self._read(connection, fence)
+            if found.transaction != earlier.transaction:  # a statement has committed, perhaps with the token
+                fence.is_reused = True
+            elif found.own == fence.token:  # so the locks are still held
+                return found
+        elif self._is_kept(connection, fence):
+            if earlier is UNREAD:
+                self._confirm(connection, fence)
+            return earlier if earlier is UNREAD else earlier._replace(own=fence.token)
+        found = self._write(connection, fence, is_first=False)
+        return found if found is UNREAD else self._read(connection, fence)._replace(own=found.own)
+
+    def _is_kept(self, connection: DbApiConnection, fence: Fence) -> bool:
+        if not fence.findings.is_current:
+            fence.findings.drop_stamps_after(*self._query_row(connection, f"SELECT {self._STAMP}"))
+        return fence.lock is not None and fence.lock.version in fence.findings.stamps
 
     def _read(self, connection: DbApiConnection, fence: Fence) -> Tokens:
-        values = {"name": fence.name, **fence.ancestors, **fence.bounds}
-        return Tokens(*map(int, self._query_row(connection, self._select_tokens(fence), **values)[0]))
+        select = f"SELECT ({self._select_tokens(fence)}), {self._STAMP}"
+        tokens, stamp = self._query_row(connection, select, name=fence.name, **fence.ancestors, **fence.bounds)
+        fence.findings.drop_stamps_after(stamp)
+        return Tokens(*map(int, tokens))
 
     def _select_tokens(self, fence: Fence) -> str:
         # An old snapshot shows a pruned row next to the one just inserted, hence `max`.
@@ -246,49 +270,33 @@ class PostgreSqlPathGuard(PathGuard):
         own = f"coalesce(({row}), (SELECT token FROM {{table}} WHERE name = ''), 0)"
         return _select_related(fence, self._IS_BELOW, f"ARRAY[{own}, {_AGGREGATES}, txid_current()]")
 
-    def _write(self, connection: DbApiConnection, fence: Fence) -> tuple[Any, ...]:
-        """Lock the path and write its row. Return the arguments for `_check_write`, or nothing if it was still locked.
-
-        A rollback to a savepoint undoes the row version together with the locks, and a commit changes the transaction.
-        """
+    def _write(self, connection: DbApiConnection, fence: Fence, *, is_first: bool) -> Tokens:
         if getattr(connection, "may_autocommit", False):
             first, second = (self._query_row(connection, "SELECT txid_current()") for _ in range(2))
             if first != second:
                 raise NoTransaction("the connection is in autocommit mode; begin a transaction first")
         keys = _make_keys(fence)
         locks = [f"pg_advisory_xact_lock{'_shared' * (key != 'name_lock')}(CAST({{{key}}} AS bigint))" for key in keys]
-        version = "concat(txid_current(), ' ', fence.xmin)"
         # Under SERIALIZABLE, any read of this table would make transactions on unrelated names abort each other.
         statement = (
             f"WITH locks AS (SELECT {', '.join(locks)}) "
             "INSERT INTO {table} AS fence (name, token) "
             "SELECT CAST({name} AS text), CAST({token} AS bigint) FROM locks "
             "ON CONFLICT (name) DO UPDATE SET token = greatest(fence.token, excluded.token) "
-            f"WHERE {version} <> CAST({{version}} AS text) "
-            f"RETURNING {version}, {self._DATABASE}, pg_backend_pid(), token, "
-            "current_setting('transaction_isolation'), "
+            f"RETURNING {self._STAMP}, set_config('lessor.stamp', CAST({{stamp}} AS text), true), "
+            "CAST(current_database() AS text), pg_backend_pid(), token, current_setting('transaction_isolation'), "
             "CASE WHEN current_setting('transaction_isolation') NOT IN ('repeatable read', 'serializable') "
             f"THEN ({self._select_tokens(fence)}) END"
         )
-        values = {"name": fence.name, "version": fence.lock.version if fence.lock else "", **fence.ancestors}
-        rows = connections.query(
-            connection, *self._bind(statement, token=fence.token, **values, **keys, **fence.bounds)
+        stamp = next(self._stamps)
+        values = {"name": fence.name, "stamp": str(stamp), **fence.ancestors, **fence.bounds}
+        previous, _, database, backend, newest, isolation, tokens = self._query_row(
+            connection, statement, token=fence.token, **values, **keys
         )
-        if not rows:
-            return ()
-        fence.set_lock(PathLock(*rows[0][:3]))
-        return rows[0][3:]
-
-    def _check_write(
-        self,
-        connection: DbApiConnection,
-        fence: Fence,
-        newest: int,
-        isolation: str,
-        tokens: list[int] | None,
-        *,
-        is_first: bool,
-    ) -> Tokens:
+        self._database = database
+        fence.findings.drop_stamps_after(previous)
+        fence.findings.stamps[stamp] = None
+        fence.set_lock(PathLock(stamp, database, backend))
         reject_if_stale(fence.name, fence.token, newest)
         if tokens is not None:
             found = Tokens(*map(int, tokens))

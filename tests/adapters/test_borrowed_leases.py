@@ -85,6 +85,37 @@ def test_a_second_commit_cannot_hide_behind_a_successors_savepoint(site, job, ob
     assert site.database.balance() == 11
 
 
+@on(("postgresql", None, "session+psycopg"))
+def test_a_statement_that_commits_makes_a_name_as_doubtful_as_a_lease(site, job, observer):
+    lease = job.lock(NAME, ttl=600)
+    job.execute("COMMIT")
+    balance = job.read()
+    lose_unnoticed(observer, lease)
+    with successor_on(site) as successor:
+        successor.roll_back_savepoint(lambda: successor.lock(NAME, ttl=600))
+        job.write(balance + 1)
+        with pytest.raises(StaleToken):
+            job.commit()
+
+
+@on(*[("postgresql", level, "session+psycopg") for level in (None, "REPEATABLE READ")])
+def test_the_fence_table_may_be_a_view_without_system_columns(site, job, lease):
+    site.database.run("ALTER TABLE lessor_fencing RENAME TO rows", "CREATE VIEW lessor_fencing AS SELECT * FROM rows")
+    commit_batch(job, lease)
+    commit_batch(job, lease)
+    assert site.database.balance() == 20
+
+
+@ON_POSTGRESQL
+def test_a_later_lock_does_not_hide_that_an_earlier_one_was_lost(site, job, lease):
+    job.lock("before", ttl=600)
+    job.roll_back_savepoint(lambda: job.lock(lease))
+    job.lock("after", ttl=600)
+    in_thread(commit_own_batch, site, lease)
+    with pytest.raises(StaleSnapshot):
+        job.commit()
+
+
 @ON_POSTGRESQL
 def test_a_batch_locks_its_fence_again_after_a_savepoint(site, job, lease):
     commit_batch(job, lease)

@@ -67,6 +67,13 @@ def test_a_batch_whose_lease_was_broken_is_rolled_back(connection, observer):
     assert count_batches(connection) == 3
 
 
+def test_a_batch_that_has_lost_its_own_lock_is_rolled_back(connection, observer):
+    lease = write_batch(connection, NAME)
+    with pytest.raises(lessor.LeaseLost):
+        write_batch(connection, NAME, lambda: (observer.break_lease(lease.token, "x"), lease.lost.wait()))
+    assert count_batches(connection) == 1
+
+
 @pytest.mark.parametrize("mode", ["create_savepoint", "rollback_only"])
 def test_each_batch_confirms_the_lease_before_it_reads(connection, observer, mode):
     write_batch(connection, lease := observer.acquire(NAME, ttl=600), mode=mode)

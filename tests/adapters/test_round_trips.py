@@ -42,7 +42,4 @@ def test_nothing_is_repeated_without_need(site, observer, monkeypatch, children,
         for child in range(children):
             transaction.lock((*NAME, child))
         transaction.commit()
-    # Each of Django's blocks has a savepoint, and the commit checks that none of them has been rolled back.
-    savepoints = children if (site.database.kind, site.stack) == ("postgresql", "django") else 0
-    expected = EXPECTED[site.database.kind, site.isolation, children][under]
-    assert (len(statements) - savepoints, len(confirmations)) == expected
+    assert (len(statements), len(confirmations)) == EXPECTED[site.database.kind, site.isolation, children][under]
