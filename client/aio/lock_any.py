@@ -20,7 +20,7 @@ from ..shared.recipes import check_count
 from ..shared.waiting import Wait
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
-from .lock import Lock, grant
+from .lock import Lock
 
 
 def lock_any(
@@ -129,7 +129,6 @@ class _PoolLock(Lock):
                 raise
 
     async def _acquire_lease(self, hold: Hold[Lease], wait: Wait, options: AcquireOptions[Lease]) -> Lease:
-        self._holds.add(hold)
         client = self._client.get()
         claim = self._pool.to_claim(client._make_claim(options), self._count)  # noqa: SLF001 - package-private
         connection = client._connection  # noqa: SLF001 - package-private
@@ -137,12 +136,12 @@ class _PoolLock(Lock):
         wait.enclosing = task_leases.find_enclosing(hold.task_id, client.namespace, options.wait_ms)
         if wait.enclosing is not None:
             wait.enclosing.check_any(connection.protocol, claim)
-        self._waits.append(wait)
+        self._waits[wait] = None
         lease = await client._claim(  # noqa: SLF001 - package-private
-            options, on_acquired=functools.partial(grant, hold), wait=wait, required=True, pool_claim=claim
+            options, on_acquired=functools.partial(self._grant, hold), wait=wait, required=True, pool_claim=claim
         )
         assert lease is not None
         if hold.scoped:
-            task_leases.register(hold.task_id, hold)
-        self._prune()
+            task_leases.register(hold.task_id, hold, hold.call_site)
+        del self._waits[wait]
         return lease

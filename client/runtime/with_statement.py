@@ -79,6 +79,16 @@ class WithStatement:
             frame = frame.f_back
         return False
 
+    @staticmethod
+    def may_be_on_stack(code_id: int, instruction: int) -> bool:
+        """Return whether `is_on_stack` can be true of any call site with this code and instruction."""
+        frame: FrameType | None = sys._getframe(1)  # noqa: SLF001
+        while frame is not None:
+            if id(frame.f_code) == code_id and frame.f_lasti != instruction:
+                return True
+            frame = frame.f_back
+        return False
+
 
 class Caller:
     """The caller of the function that creates this object, for a lock that no `with` statement delimits.

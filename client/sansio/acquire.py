@@ -140,6 +140,10 @@ class AcquireTable:
             if replacements == self._replacements and not self._session.closed:
                 self._withdraw_claim(acquire, claim)
 
+    def set_deadline(self, acquire: Acquire, deadline_ms: int) -> None:
+        acquire.deadline_ms = deadline_ms
+        self._timers.wake_by(self._get_timeout_at_ms(acquire))
+
     def poll_positions(self, *, on_done: Callback[list[Waiting]], deadline_ms: int | None) -> None:
         """Refresh the queue positions of all waiting claims, and report them in claim order."""
 

@@ -11,10 +11,11 @@ point, so they take no lock: each step is atomic, and `leave` can be repeated. `
 checks for turns, whereas a block joins and then checks for retirement, so at least one of them sees the other.
 """
 
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from typing import Final, Generic, TypeVar
 
 from ...core import limits
@@ -58,19 +59,17 @@ class LeaseCache(Generic[L]):
         self._idle_ms = idle_ms
         self._tenure_ms = tenure_ms
         self._run_soon = run_soon
-        self._turns: deque[Turn] = deque()
+        self._turns: OrderedDict[Turn, None] = OrderedDict()
         self._entry: _Entry[L] | None = None
 
     @property
     def first(self) -> Turn | None:
         """The turn that may run its block, if there is any."""
-        try:
-            return self._turns[0]
-        except IndexError:
-            return None
+        # `chain` creates the iterator inside `next`, where no other thread can invalidate it.
+        return next(chain(self._turns), None)
 
     def join(self, turn: Turn) -> None:
-        self._turns.append(turn)
+        self._turns[turn] = None
 
     def leave(self, turn: Turn, now_ms: int, *, failed: bool = False) -> None:
         """End a turn, or withdraw it.
@@ -83,10 +82,7 @@ class LeaseCache(Generic[L]):
             entry.used_ms = now_ms
             if failed:
                 entry.retired = True
-        try:
-            self._turns.remove(turn)
-        except ValueError:
-            pass
+        self._turns.pop(turn, None)
         if (first := self.first) is not None:
             if first.wake is not None:
                 first.wake()

@@ -18,7 +18,10 @@ from ...core.wire.results import Blockers
 from ..errors import LockMisused
 from ..resources import format_claim, format_resources
 from ..runtime.task_ids import current_thread_id, list_caller_ids, running_loop_id
+from ..runtime.with_statement import CallSite, WithStatement
 from ..sansio.protocol import Protocol
+
+_SWEEP_INTERVAL_MIN: typing.Final = 8
 
 
 class OwnLease(typing.Protocol):
@@ -51,12 +54,20 @@ class _Block(Holder, typing.Protocol):
     def needs_loop(self, thread_id: int, loop_id: int) -> bool: ...
 
 
+_Place: typing.TypeAlias = tuple[int, int] | None
+"""Where a block was entered: the ID of the code, and the instruction. Other holders have no place."""
+
+
 class _Registry(threading.local):
-    """The holders of this thread's tasks. It has no weakref callbacks, which would swallow a KeyboardInterrupt."""
+    """The holders of this thread's tasks. It has no weakref callbacks, which would swallow a KeyboardInterrupt.
+
+    A task's holders are grouped by place, so that one check rules out all the blocks of an exit stack. Their numbers
+    give the order across groups.
+    """
 
     def __init__(self) -> None:
-        self.holders: dict[int, list[weakref.ref[Holder]]] = {}
-        self.sweep_above = 0
+        self.holders: dict[int, dict[_Place, list[tuple[int, weakref.ref[Holder]]]]] = {}
+        self.last_number = self.sweep_at = 0
 
 
 _registry = _Registry()
@@ -65,13 +76,47 @@ default_protocols: "weakref.WeakSet[Protocol]" = weakref.WeakSet()
 """The protocols of the clients that lessor has created on the program's behalf."""
 
 
-def register(task_id: int, holder: Holder) -> None:
-    """Record a holder of the current task, for as long as the holder exists."""
-    holders = _registry.holders
-    holders[task_id] = [*[ref for ref in holders.get(task_id, ()) if ref()], weakref.ref(holder)]
-    if len(holders) > _registry.sweep_above:
-        _registry.holders = {task: refs for task, refs in holders.items() if [ref for ref in refs if ref()]}
-        _registry.sweep_above = 2 * len(_registry.holders)
+def register(task_id: int, holder: Holder, call_site: CallSite | None = None) -> None:
+    """Record a holder of the current task, for as long as the holder exists.
+
+    With a `call_site`, the holder is ignored unless the task is executing the block that was entered there.
+    """
+    number = _registry.last_number = _registry.last_number + 1
+    place = None if call_site is None else (id(call_site[1]), call_site[2])
+    group = _registry.holders.setdefault(task_id, {}).setdefault(place, [])
+    while group and group[-1][1]() is None:
+        del group[-1:]
+    group.append((number, weakref.ref(holder)))
+    if number >= _registry.sweep_at:
+        _sweep()
+
+
+def _sweep() -> None:
+    """Forget the holders that no longer exist. The more remain, the later the next sweep."""
+    holders: dict[int, dict[_Place, list[tuple[int, weakref.ref[Holder]]]]] = {}
+    remaining = 0
+    for task_id, groups in list(_registry.holders.items()):
+        for place, group in list(groups.items()):
+            if alive := [entry for entry in group if entry[1]()]:
+                holders.setdefault(task_id, {})[place] = alive
+                remaining += len(alive)
+    _registry.holders, _registry.sweep_at = holders, _registry.last_number + max(remaining, _SWEEP_INTERVAL_MIN)
+
+
+def _list_holders(task_ids: Iterable[int]) -> list[Holder]:
+    """Return the holders of these tasks, oldest first for each, without blocks that are certainly not executing."""
+    holders = []
+    for task_id in task_ids:
+        entries = []
+        for place, group in list(_registry.holders.get(task_id, {}).items()):
+            while group and group[-1][1]() is None:
+                del group[-1:]
+            if group and (place is None or WithStatement.may_be_on_stack(*place)):
+                entries += group
+        for _, reference in sorted(entries):
+            if holder := reference():
+                holders.append(holder)
+    return holders
 
 
 def find_enclosing(task_id: int, namespace: str, wait_ms: int) -> "EnclosingLeases | None":
@@ -80,15 +125,14 @@ def find_enclosing(task_id: int, namespace: str, wait_ms: int) -> "EnclosingLeas
         return None
     leases = [
         lease
-        for caller_id in {task_id, *list_caller_ids()}  # blocks of the two APIs can be nested in each other
-        for ref in _registry.holders.get(caller_id, ())
-        if (holder := ref())
+        for holder in _list_holders({task_id, *list_caller_ids()})  # blocks of the two APIs can be nested in each other
         for lease in holder.blocking_leases()
         if lease.namespace == namespace
     ]
     stalled: list[OwnLease] = []
     if (loop_id := running_loop_id()) is not None and task_id == current_thread_id():  # the blocking API, in a loop
-        holders: list[object] = [ref() for refs in list(_registry.holders.values()) for ref in refs]
+        groups = [group for groups in list(_registry.holders.values()) for group in list(groups.values())]
+        holders: list[object] = [reference() for group in groups for _, reference in group]
         stalled = [each.lease for each in holders if isinstance(each, _Block) and each.needs_loop(task_id, loop_id)]
         stalled = [lease for lease in stalled if lease.namespace == namespace and lease not in leases]
     return EnclosingLeases(leases, stalled) if leases or stalled else None
@@ -96,7 +140,7 @@ def find_enclosing(task_id: int, namespace: str, wait_ms: int) -> "EnclosingLeas
 
 def list_block_leases() -> list[OwnLease]:
     """Return the leases of the locks whose blocks the caller is in."""
-    holders = [ref() for caller_id in list_caller_ids() for ref in _registry.holders.get(caller_id, ())]
+    holders = _list_holders(list_caller_ids())
     return [lease for holder in holders if isinstance(holder, _Block) for lease in holder.blocking_leases()]
 
 
@@ -105,7 +149,7 @@ class EnclosingLeases:
 
     def __init__(self, leases: Sequence[OwnLease], stalled: Sequence[OwnLease]) -> None:
         self._leases = [*leases, *stalled]
-        self._stalled = stalled
+        self._stalled = set(stalled)
 
     def check(self, protocol: Protocol, resources: Sequence[Resource]) -> None:
         """Raise LockMisused if the resources conflict with these leases. This needs no request."""

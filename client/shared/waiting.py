@@ -94,13 +94,13 @@ class Wait:
         protocol, acquire = self._protocol, self._acquire
         if protocol is None or acquire is None or self._is_finished() or acquire.withdrawing:
             return
-        now = protocol.now_ms = now_ms()
+        protocol.now_ms = now_ms()
         protocol.abandon(acquire)
         if self._is_finished():  # the request was never sent
             self._complete(AcquireTimeout("", indefinite=False))
         else:
-            acquire.on_done, acquire.deadline_ms = self._complete, now + WITHDRAW_GRACE_MS
-            protocol.tick(now)  # recomputes the next wake-up time
+            acquire.on_done = self._complete
+            protocol.set_deadline(acquire, protocol.now_ms + WITHDRAW_GRACE_MS)
 
     def _is_finished(self) -> bool:
         return self._acquire is not None and self._acquire.finished

@@ -161,7 +161,7 @@ class CachedLock(BaseLock):
                 lease = self._replace_lease(client, cache, start_ms, waited=waited)
             block.grant(lease)
             statement.entry = block
-            task_leases.register(block.task_id, block)
+            task_leases.register(block.task_id, block, call_site)
             if statement.manual:  # any other block is found through its statement
                 self._holds.add(block)
                 lease = self._holds.handle = _make_handle(lease, self._holds.handle)
