@@ -11,6 +11,7 @@ An *observer* is a claim that only waits for a name to become free. An *orphan* 
 may still exist in the service, although the client no longer tracks it.
 """
 
+import heapq
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -20,6 +21,7 @@ from ...core import limits
 from ...core.errors import LessorError
 from ...core.text import format_name
 from ...core.wire import causes, versions
+from ...core.wire.codec import INT_MAX
 from ...core.wire.commands import FOREVER, ClaimAny, ClaimPermits, ClaimRequest, Ping, Release
 from ...core.wire.inspection import ListBlockers
 from ...core.wire.reasons import format_cause
@@ -89,13 +91,17 @@ class AcquireTable:
         self.waiting: dict[int, Acquire] = {}  # queued acquires, by claim number
         self.on_blocked: Callable[[str, str, bool], None] | None = None  # see `Protocol.explain_queueing`
         self._may_ask_at_ms = 0
+        self._first_ask_at_ms = INT_MAX  # no waiting acquire is due earlier
         self._requests = requests
         self._timers = requests.timers
         self._leases = leases
         self._session = session
         self._random = random
         self._on_stale = on_stale
-        self._pending: dict[int, Acquire] = {}
+        self._last_number = 0
+        self._pending: dict[int, Acquire] = {}  # by their numbers
+        self._active: set[int] = set()  # those that a tick visits; the others are queued, and rest until their deadline
+        self._deadlines: list[tuple[int, int]] = []  # a heap of those deadlines and numbers; an entry may be stale
         self._max_unknown_claim = 0  # the highest reported claim number that was not found in `waiting`
         self._replacements = 0  # how often the cluster has been replaced
 
@@ -117,12 +123,15 @@ class AcquireTable:
             operation = replace(operation, confirm_above_ms=limits.UNCONFIRMED_TTL_MS_MAX)
         grace_ms = min(RESPONSE_GRACE_MS, self._requests.request_timeout_ms)
         grace_until_ms = self._timers.now_ms + grace_ms if operation.wait_ms else 0
-        acquire = Acquire(operation, on_done, deadline_ms, terms, grace_until_ms, self._timers.now_ms)
+        self._last_number += 1
+        acquire = Acquire(
+            operation, on_done, deadline_ms, terms, grace_until_ms, self._timers.now_ms, self._last_number
+        )
         if type(operation) is ClaimAny:
             from .pool_requests import PoolRequests  # noqa: PLC0415 - `lock_any` has loaded it; a plain lock need not
 
             acquire.pool = PoolRequests(operation, self._random)
-        self._pending[id(acquire)] = acquire
+        self._pending[acquire.number] = acquire
         self._timers.wake_by(deadline_ms)
         self._enqueue(acquire)
         if self._requests.search.is_active and acquire.call is not None:
@@ -141,6 +150,8 @@ class AcquireTable:
                 self._withdraw_claim(acquire, claim)
 
     def set_deadline(self, acquire: Acquire, deadline_ms: int) -> None:
+        """Set how long an acquire that is being withdrawn waits for the confirmation."""
+        assert acquire.withdrawing  # so it is not resting
         acquire.deadline_ms = deadline_ms
         self._timers.wake_by(self._get_timeout_at_ms(acquire))
 
@@ -189,19 +200,24 @@ class AcquireTable:
 
     def tick(self) -> None:
         """Time out the acquires that have reached their deadline, and resume the sweeps that are due."""
-        for acquire in self.list_pending():
+        while self._deadlines and self._deadlines[0][0] <= self._timers.now_ms:
+            if (number := heapq.heappop(self._deadlines)[1]) in self._pending:
+                self._active.add(number)
+        for acquire in [self._pending[number] for number in sorted(self._active)]:
             if (at_ms := self._get_timeout_at_ms(acquire)) is not None and self._timers.now_ms >= at_ms:
                 if acquire.call is not None:
                     self._time_out(acquire)
                 elif not acquire.finished:
                     self._continue_pool(acquire)
         if self.waiting and (at_ms := self._get_ask_at_ms()) is not None and self._timers.now_ms >= at_ms:
-            self._ask_for_blockers(min(self.waiting.values(), key=_get_due_ms))
+            if (first := min(self.waiting.values(), key=_get_due_ms)).ask_at_ms <= self._timers.now_ms:
+                self._ask_for_blockers(first)
+            self._first_ask_at_ms = min(map(_get_due_ms, self.waiting.values()), default=INT_MAX)
 
     def _get_ask_at_ms(self) -> int | None:
         if self.on_blocked is None or self._requests.version < versions.INSPECTION or self._requests.search.is_active:
             return None
-        return max(self._may_ask_at_ms, min(map(_get_due_ms, self.waiting.values())))
+        return max(self._may_ask_at_ms, self._first_ask_at_ms)
 
     def _ask_for_blockers(self, acquire: Acquire) -> None:
         def done(result: ResultOrError) -> None:
@@ -223,11 +239,15 @@ class AcquireTable:
         self._session.call(ListBlockers(acquire.claim), on_done=done, deadline_ms=now_ms + ASK_OTHERS_MS)
 
     def schedule_wake(self) -> None:
-        """Wake for the next timeout. A tick visits every acquire, so many of them share their ticks."""
+        """Wake for the next timeout. A tick may have to visit every acquire, so many of them share their ticks."""
         earliest_ms = self._timers.now_ms + min(len(self._pending) // ACQUIRES_PER_MS, TIMEOUT_LATENESS_MS_MAX)
-        for acquire in self._pending.values():
-            if (at_ms := self._get_timeout_at_ms(acquire)) is not None:
+        for number in self._active:
+            if (at_ms := self._get_timeout_at_ms(self._pending[number])) is not None:
                 self._timers.wake_by(max(at_ms, earliest_ms))
+        while self._deadlines and self._deadlines[0][1] not in self._pending:
+            heapq.heappop(self._deadlines)
+        if self._deadlines:
+            self._timers.wake_by(max(self._deadlines[0][0], earliest_ms))
         if self.waiting:
             self._timers.wake_by(self._get_ask_at_ms())
 
@@ -288,6 +308,8 @@ class AcquireTable:
     # --- claims -------------------------------------------------------------------------------------------------------
 
     def _enqueue(self, acquire: Acquire) -> None:
+        if not acquire.finished:
+            self._active.add(acquire.number)
         self._stop_confirming(acquire)
         acquire.claim, acquire.token, acquire.unconfirmed = 0, 0, False
         acquire.call = self._session.call(
@@ -329,8 +351,9 @@ class AcquireTable:
     def _on_queued(self, acquire: Acquire, status: ClaimStatus) -> None:
         acquire.claim, acquire.began_ms = status.claim, None
         acquire.waiters_ahead = status.waiters_ahead
-        self.waiting[status.claim] = acquire
         acquire.ask_at_ms = self._timers.now_ms + (ASK_OTHERS_MS if status.waiters_ahead else ASK_FIRST_MS)
+        self._add_waiting(acquire, status.claim)
+        self._rest(acquire)
         if self.on_blocked is not None:
             self._timers.wake_by(max(acquire.ask_at_ms, self._may_ask_at_ms))
         call = acquire.call
@@ -343,6 +366,18 @@ class AcquireTable:
             self._on_stale(status.claim)
         if acquire.on_queued is not None:
             acquire.on_queued()
+
+    def _add_waiting(self, acquire: Acquire, claim: int) -> None:
+        self._first_ask_at_ms = min(self._first_ask_at_ms, acquire.ask_at_ms) if self.waiting else acquire.ask_at_ms
+        self.waiting[claim] = acquire
+
+    def _rest(self, acquire: Acquire) -> None:
+        """Let ticks skip a queued acquire until its deadline, unless it is withdrawn or sent again before then."""
+        self._active.discard(acquire.number)
+        if acquire.deadline_ms is not None:
+            if len(self._deadlines) > 2 * len(self._pending):
+                self._deadlines = sorted({entry for entry in self._deadlines if entry[1] in self._pending})
+            heapq.heappush(self._deadlines, (acquire.deadline_ms, acquire.number))
 
     def _move_on(self, acquire: Acquire) -> bool:
         """Follow up a denial for a pool, or return False if it is the outcome. No timeout skips an untried name."""
@@ -422,7 +457,7 @@ class AcquireTable:
                 self.on_pong(result)
 
         acquire.claim, acquire.token = status.claim, status.token
-        self.waiting[status.claim] = acquire
+        self._add_waiting(acquire, status.claim)
         self._session.call(Ping((status.claim,)), on_done=done)
 
     def _on_granted(self, acquire: Acquire, status: ClaimStatus) -> None:
@@ -440,7 +475,7 @@ class AcquireTable:
         lease = record_from_grant(acquire, status, self._requests.session, self._requests.attach)
         if acquire.unconfirmed:
             acquire.token = status.token
-            self.waiting[status.claim] = acquire
+            self._add_waiting(acquire, status.claim)
             self._confirm(acquire, lease, status)
         elif self._timers.now_ms < self._leases.safe_until_ms(lease):
             self._leases.add(lease, acquire.terms.max_hold_ms, acquire.terms.progress_ms)
@@ -509,6 +544,8 @@ class AcquireTable:
 
     def _withdraw(self, acquire: Acquire) -> None:
         acquire.withdrawing = True
+        if not acquire.finished:
+            self._active.add(acquire.number)
         self._stop_confirming(acquire)
         if acquire.claim:
             self._withdraw_claim(acquire, acquire.claim)
@@ -533,7 +570,8 @@ class AcquireTable:
         self._session.cancel_claim(claim, on_done=done, defers_close=outlives_close(acquire.operation))
 
     def _finish(self, acquire: Acquire, outcome: AcquireResult | LessorError) -> None:
-        self._pending.pop(id(acquire), None)
+        self._pending.pop(acquire.number, None)
+        self._active.discard(acquire.number)
         if acquire.call is not None:
             acquire.call.give_up = None
         self._stop_confirming(acquire)

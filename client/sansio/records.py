@@ -153,6 +153,7 @@ class Acquire:
     terms: LeaseTerms
     grace_until_ms: int  # until then, it waits for a response even after its deadline
     began_ms: int | None  # None once it has been queued
+    number: int  # in order of their start
     postponed_ms: int = 0  # how much of the time since then it has waited for a local node to start
     claim: int = 0  # set once the claim is queued
     call: Call | None = None
