@@ -26,18 +26,21 @@ def wait_for_waiter(client: lessor.Client) -> None:
 
 
 def test_entering_a_lock_while_another_thread_leaves_it_works(holder: lessor.Client) -> None:
-    """The leaving thread discards all finished waits, and a wait is finished as soon as it is granted."""
-    lock = holder.lock("x")
+    """A wait is finished as soon as it is granted, but its caller has yet to discard it."""
+    lock = holder.lock(lessor.units("x", 1, limit=2))
+    leaving = threading.Thread(target=lock.__exit__, args=(None, None, None))
+    first = lock.__enter__()
     acquire = holder._acquire
 
     def acquire_as_another_leaves(*arguments: Any, **options: Any) -> lessor.Lease:
         lease = acquire(*arguments, **options)
-        lock._prune()
+        leaving.start()
+        leaving.join()
         return lease
 
     holder._acquire = acquire_as_another_leaves
     with lock as lease:
-        assert lease.held
+        assert (first.held, lease.held) == (False, True)
 
 
 @pytest.mark.usefixtures("long_grace_periods")
