@@ -1,0 +1,102 @@
+"""Entering, leaving and cancelling cost a client the same, however many other holds and waits it has.
+
+These calls have no row, because their result depends on the current state of each of some leases, though of no waiter:
+
+- `Semaphore.release` by a caller without a lease, which prefers a lost one and refuses leases of different sizes;
+- `Lock.owned` by a caller that has never tried to acquire, which considers all leases of the object;
+- `Lock.acquire`, and a block of `lock_any`, which check the caller's own leases from the same object;
+- a blocking wait inside an event loop, which checks the blocks of that loop's tasks.
+"""
+
+import sys
+import threading
+from collections import Counter
+
+import pytest
+
+from .crowds import KINDS, Row, list_rows, play
+
+SMALL, LARGE = 20, 200
+GROWTH_MAX = 1.5 * LARGE / SMALL
+TIMER_STEPS_MAX = 40 * LARGE
+"""Timers visit every waiter, and how often depends on the machine. A scan for each caller takes 100 * LARGE or more."""
+
+BOUNDED = "lessor.client.sansio.requests RequestTable._timeout_ms"
+"""It visits the requests in flight, which the send window limits, and only while responses are slow."""
+
+ATTEMPTS = 3
+"""A stall adds the work of timers and retries, but cannot hide any."""
+
+ALWAYS_RUN = [
+    Row("asyncio", "fifty units", "one object", "complete"),
+    Row("asyncio", "lock", "one object", "cancel_waits"),
+    Row("blocking", "units by acquire", "one object", "complete"),
+]
+
+
+class Steps:
+    """Counts the calls of each function of the client, and its lines, since a loop need not call anything.
+
+    It sees this thread and those that start meanwhile, but not those of the node.
+    """
+
+    def __init__(self):
+        self._counts, self.result = Counter(), Counter()
+
+    def __enter__(self):
+        self._previous = sys.gettrace(), threading.gettrace()
+        sys.settrace(self._on_call)
+        threading.settrace(self._on_call)
+
+    def __exit__(self, *_):
+        sys.settrace(self._previous[0])
+        threading.settrace(self._previous[1])
+        self.result = self._counts.copy()  # the engine thread goes on counting
+
+    def _on_call(self, frame, *_):
+        if not (module := frame.f_globals.get("__name__", "")).startswith("lessor.client."):
+            return None
+        name, counts = f"{module} {frame.f_code.co_qualname}", self._counts
+
+        def on_step(*_):
+            counts[name] = counts.get(name, 0) + 1
+            return on_step
+
+        return on_step
+
+
+def count_steps(endpoints, row, size):
+    steps = Steps()
+    play(endpoints, row, size, steps)
+    return steps.result
+
+
+def find_excess(endpoints, row):
+    small, large = (count_steps(endpoints, row, size) for size in (SMALL, LARGE))
+    del large[BOUNDED]
+    assert all(counts["lessor.client.shared.sockets Pump.step"] for counts in (small, large))  # the engine was seen
+    return {
+        name: (small[name], count)
+        for name, count in large.items()
+        if count > GROWTH_MAX * small[name] + TIMER_STEPS_MAX
+    }
+
+
+def choose_tier(row):
+    if row in ALWAYS_RUN:
+        return []
+    is_usual = row.sharing == ("one object" if KINDS[row.kind].is_reusable else "one name")
+    return [
+        pytest.mark.slow
+        if is_usual and row.scene in ("complete", "stack") and row.is_default == KINDS[row.kind].needs_default
+        else pytest.mark.deep
+    ]
+
+
+@pytest.mark.parametrize("row", [pytest.param(row, marks=choose_tier(row), id=str(row)) for row in list_rows()])
+def test_the_work_of_a_crowd_grows_at_most_linearly(node, row, monkeypatch):
+    monkeypatch.setattr("lessor.client.shared.settings._configured", None)  # a crowd configures the default client
+    for _ in range(ATTEMPTS):
+        if not (excess := find_excess(node.endpoints, row)):
+            break
+    assert excess == {}
