@@ -109,6 +109,7 @@ class LoopEngine:
             on_ended()
 
         now = self.protocol.now_ms = clock.now_ms()
+        self._pump.withdraw_postponed()
         self.protocol.close(on_done=on_closed, deadline_ms=now + timeout_ms)
         self.wake()
 

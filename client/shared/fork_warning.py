@@ -34,8 +34,8 @@ def _warn() -> None:
     if (paths := list(_held.values())) and is_first_warning("on_lost_after_fork"):
         log.warning(
             "this process has forked while it holds %s, so on_lost cannot act in the child, which will go on if the "
-            "lease is lost; if the child's work needs the lock, acquire it after the fork. "
-            "This warning is not repeated",
+            "lease is lost; if the child's work needs the lock, acquire it in the child, and otherwise no change is "
+            "needed. This warning is not repeated",
             format_name(paths[0]),
         )
 

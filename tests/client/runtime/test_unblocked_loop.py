@@ -6,10 +6,12 @@ import threading
 import pytest
 
 import lessor
+from lessor.client.aio.preparation import Preparation
 from lessor.platforms import native
 from lessor.transport import resolver
 
 from ...support.shortages import refuse_thread
+from .. import loops
 
 
 class RecordingLock:
@@ -63,5 +65,20 @@ def test_a_client_still_reports_a_lack_of_threads_and_connects_later(node, monke
                 with pytest.raises(lessor.Unavailable, match="any more threads"):
                     await other.describe("x", timeout=0.3)
             assert not await other.describe("x")
+
+    asyncio.run(main())
+
+
+def test_a_request_that_waits_for_the_first_socket_needs_no_session_to_be_closed(node, monkeypatch):
+    asked = []
+    monkeypatch.setattr(Preparation, "is_ready", lambda *_, **__: asked.append(True))
+
+    async def main():
+        client = lessor.aio.connect(node.endpoints)
+        acquiring = asyncio.create_task(client.acquire("x"))
+        await loops.until(lambda: asyncio.sleep(0, asked), "the request is postponed")
+        await client.close()
+        await asyncio.gather(acquiring, return_exceptions=True)
+        assert client._connection.protocol._session.is_close_confirmed
 
     asyncio.run(main())
