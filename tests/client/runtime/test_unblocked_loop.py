@@ -11,7 +11,6 @@ from lessor.platforms import native
 from lessor.transport import resolver
 
 from ...support.shortages import refuse_thread
-from .. import loops
 
 
 class RecordingLock:
@@ -70,13 +69,13 @@ def test_a_client_still_reports_a_lack_of_threads_and_connects_later(node, monke
 
 
 def test_a_request_that_waits_for_the_first_socket_needs_no_session_to_be_closed(node, monkeypatch):
-    asked = []
-    monkeypatch.setattr(Preparation, "is_ready", lambda *_, **__: asked.append(True))
+    is_postponed = asyncio.Event()
+    monkeypatch.setattr(Preparation, "is_ready", lambda *_, **__: is_postponed.set())
 
     async def main():
         client = lessor.aio.connect(node.endpoints)
         acquiring = asyncio.create_task(client.acquire("x"))
-        await loops.until(lambda: asyncio.sleep(0, asked), "the request is postponed")
+        await is_postponed.wait()
         await client.close()
         await asyncio.gather(acquiring, return_exceptions=True)
         assert client._connection.protocol._session.is_close_confirmed

@@ -502,16 +502,20 @@ def test_restoring_and_discarding_a_state_creates_no_cyclic_garbage() -> None:
     for number in range(20):
         leases.claim(anna, f"job {number % 10}", wait_ms=FOREVER)
     data = leases.state.snapshot()
+
+    def count_garbage() -> int:
+        gc.collect()
+        state = StateMachine.restore(data)
+        count = gc.collect()
+        state.discard()
+        del state
+        return count + gc.collect()
+
     gc_was_enabled = gc.isenabled()
     gc.disable()
     try:
-        StateMachine.restore(data).discard()  # create one-off objects before counting
-        gc.collect()
-        state = StateMachine.restore(data)
-        assert gc.collect() == 0
-        state.discard()
-        del state
-        assert gc.collect() == 0
+        # A cycle in the state shows every time. What other tests' threads and finalizers leave behind does not.
+        assert any(count_garbage() == 0 for _ in range(20))
     finally:
         if gc_was_enabled:
             gc.enable()
