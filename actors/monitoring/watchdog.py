@@ -29,18 +29,23 @@ class ConditionLog:
 
     def __init__(self) -> None:
         self._streaks: dict[tuple[str, int], int] = {}  # (name, node) -> consecutive checks
-        self._remedies: dict[tuple[str, int], str] = {}  # as last logged
+        self._remedies: dict[tuple[str, int], list[str]] = {}  # as last logged; several conditions can share a key
 
     def update(self, conditions: Sequence[Condition]) -> None:
         """Record the conditions found by one check."""
         keys = [(condition.name, condition.node) for condition in conditions]
-        previous, self._streaks = self._streaks, {key: self._streaks.get(key, 0) + 1 for key in keys}
+        self._streaks = {key: self._streaks.get(key, 0) + 1 for key in keys}
+        logged, self._remedies = self._remedies, {}
         for key, condition in zip(keys, conditions, strict=True):
-            if self._streaks[key] >= LOG_AFTER_CHECKS and self._remedies.get(key) != condition.remedy:
-                self._remedies[key] = condition.remedy
+            if self._streaks[key] < LOG_AFTER_CHECKS:
+                continue
+            self._remedies.setdefault(key, []).append(condition.remedy)
+            if condition.remedy in logged.get(key, ()):
+                logged[key].remove(condition.remedy)
+            else:
                 log.warning("%s: %s", condition.name, condition)
-        for name, node in previous:
-            if (name, node) not in self._streaks and self._remedies.pop((name, node), None) is not None:
+        for name, node in logged:
+            if (name, node) not in self._streaks:
                 log.info("%s: cleared for %s", name, f"node {node}" if node else "the cluster")
 
 

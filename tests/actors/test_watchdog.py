@@ -103,3 +103,11 @@ def test_a_condition_is_logged_again_when_its_remedy_changes(caplog: pytest.LogC
     for remedy in ["wait"] * (LOG_AFTER_CHECKS + 1) + ["act"] * 2:
         log.update([ConditionKind.NO_MAJORITY.create(0, "down", remedy)])
     assert caplog.messages == ["no_majority: down; wait", "no_majority: down; act"]
+
+
+def test_several_conditions_of_one_kind_are_each_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    log, pairs = ConditionLog(), [("a", "update 1"), ("b", "update 2"), ("c", "update 2")]
+    conditions = [ConditionKind.ADDRESS_MISMATCH.create(1, *pair) for pair in pairs]
+    for current in [conditions] * 2 * LOG_AFTER_CHECKS + [conditions[1:]] * 2:
+        log.update(current)
+    assert caplog.messages == [f"address_mismatch: {cause}; {remedy}" for cause, remedy in pairs]
