@@ -3,6 +3,7 @@
 import threading
 from collections.abc import Callable
 
+from ..core.diagnostics.duplicates import BootWatch
 from ..core.paxos.bootstrap import Bootstrapper
 from ..core.paxos.peer_policy import PeerPolicy
 from ..core.paxos.rollback import UNKNOWN_POSITION, Peer, PeerJournals, PeerPositions
@@ -21,6 +22,8 @@ class PeerState(PeerJournals):
         """Returns this node's durable journal position, which is unknown until it can vote. Set by the acceptor."""
         self.recently_seen: tuple[int, ...] = ()
         """The peers that the proposer has seen in the last few seconds."""
+        self.boots = BootWatch()
+        """Checked by the proposer, once a second."""
         self.unreachable: tuple[tuple[int, tuple[int, ...]], ...] = ()
         """(node, roles) pairs for the peer ports that the acceptor cannot connect to."""
         self.last_mismatch = (0, 0)

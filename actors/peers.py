@@ -121,8 +121,8 @@ class PeerHealth:
             )
         if node in self._superseded and silent_ms >= MISMATCH_GRACE_MS:
             return "superseded", (
-                f"node {node} is ignored because another process has run from a copy of its data directory; stop that "
-                "process permanently and restart the node"
+                f"node {node} is ignored because another process has run from a copy of its data directory; run "
+                "`lessor doctor` for the remedy"
             )
         if disconnected_ms >= SILENCE_MS:
             summary = f"node {node} has been unreachable at {peer.endpoint} for {disconnected_ms // 1000} s"

@@ -26,6 +26,11 @@ peers are up. A hello also lets a peer discover that it has lost its data direct
 HELLO_INTERVAL_WAITING_MS = 250
 """The hello interval while waiting for `lessor init`, which takes two rounds of hellos."""
 
+OWN_PROBE_INTERVALS_MS = (100, 2_000)
+"""The first and the longest interval between probes of a withheld address, whose name may be slow to resolve."""
+
+NEVER_MS = 3_600_000
+
 
 class ProposerShell(Shell):
     """Owns the proposer's port. It has no storage, because the local acceptor persists its promises."""
@@ -51,6 +56,7 @@ class ProposerShell(Shell):
         self._monitors: dict[str, tuple[RemoteRef, Socket]] = {}  # by endpoint
         self._monitored_routes: dict[int, tuple[str, ...]] | None = None
         self._next_hello_ms = 0
+        self._probe_interval_ms = OWN_PROBE_INTERVALS_MS[0]
         self._leaderless = False
 
     def set_up(self) -> None:
@@ -62,7 +68,13 @@ class ProposerShell(Shell):
         self.links.connect(Role.PROPOSER, Role.ACCEPTOR)
         self.inbox.call_periodically(self.links.maintain_connections)
         self.inbox.add_reader(self.port, self.links.make_reader(self.port, Role.PROPOSER, self.add_guard(self.port)))
+        if self.links.policy.withheld:
+            self.inbox.call_periodically(self._probe_own_address)
         self._update_monitors()
+
+    def _probe_own_address(self) -> int:
+        self._probe_interval_ms = min(self._probe_interval_ms * 5 // 4, OWN_PROBE_INTERVALS_MS[1])
+        return self._probe_interval_ms if self.links.probe_own_address(self.rng.random) else NEVER_MS
 
     def _update_monitors(self) -> None:
         """Monitor the connections to the current peers, and stop monitoring any others."""
@@ -114,6 +126,7 @@ class ProposerShell(Shell):
             for line in self.links.peers.check(now, connected):
                 if policy.membership.is_voter or policy.is_joining:  # a removed node is expected to be ignored
                     log.warning("%s", line)
+            self.links.headers.boots.check(self.links.headers.is_stale)
             self.links.headers.recently_seen = self.links.peers.get_recently_seen()
         if is_waiting:
             self.inbox.wake_at_ms = min(self.core.wake_at_ms, self._next_hello_ms)

@@ -5,6 +5,7 @@ import time
 from typing import Final
 
 from ...client.ops.status import ClusterStatus, query_status, transfer_leadership
+from ...core.diagnostics.conditions import ConditionKind, find_condition
 from .. import exit_codes
 from ..options import add_group, positive_int, recommend, setup_cluster_command
 from ..output import print_error, print_json
@@ -78,6 +79,8 @@ def _find_transfer_problem(cluster: ClusterStatus, successor: int | None) -> str
     """Return the reason why leadership cannot be transferred, or "" if it can."""
     if not cluster.healthy:
         return explain_unhealthy(cluster)
+    if divergence := find_condition(cluster.conditions, ConditionKind.DIVERGED):  # another log would take over
+        return str(divergence)
     responsive = {status.node for status in cluster.responses}
     if cluster.leader not in responsive:
         return f"cannot reach the leader: {_describe_unreachable(cluster, cluster.leader)}"

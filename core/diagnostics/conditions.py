@@ -23,6 +23,7 @@ class ConditionKind(enum.StrEnum):
     NO_RESPONSE = enum.auto()
     TWO_CLUSTERS = enum.auto()
     DIVERGED = enum.auto()
+    DUPLICATE_MEMBER = enum.auto()
     ROLE_UNRESPONSIVE = enum.auto()
     WAITING_FOR_INIT = enum.auto()
     WAITING_FOR_ADMISSION = enum.auto()

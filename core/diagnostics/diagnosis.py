@@ -19,6 +19,7 @@ from ..wire.requests import Condition, StatusResponse
 from .capacity import diagnose_capacity
 from .conditions import ConditionKind, find_condition, sort_by_severity
 from .divergence import diagnose_divergence
+from .duplicates import diagnose_duplicates, merge_duplicates
 from .releases import describe_old_release
 
 EXIT_TIMEOUT_S: Final = 120
@@ -57,6 +58,7 @@ EMPTY_SERVER: Final = ConditionKind.WAITING_FOR_INIT.create(
 """The condition of a single server that was started with `--join`. Clients print only the cause, so that warns too."""
 
 _RECOMPUTED_KINDS: Final = (
+    ConditionKind.DUPLICATE_MEMBER,
     ConditionKind.WAITING_FOR_INIT,
     ConditionKind.WAITING_FOR_ADMISSION,
     ConditionKind.JOINING,
@@ -87,6 +89,8 @@ class Observations:
 
     vitals: Vitals = Vitals()
     configured: tuple[tuple[int, str], ...] = ()  # the members listed in `--cluster`
+    withheld: tuple[tuple[int, str], ...] = ()  # the stored addresses that it does not use, nor list in its status
+    duplicates: tuple[tuple[int, bool], ...] = ()  # see `BootWatch`
     contacted: bool = False  # whether an existing cluster has contacted this node
     mismatch_reported_by: int = 0  # a peer that recently reported a different data directory for this node
     closed_until_ms: int = 0  # after a restore, the lease clock time at which grants resume
@@ -116,8 +120,9 @@ def diagnose_node(status: StatusResponse, observations: Observations) -> tuple[C
     elif not _is_member(status, status):
         conditions.append(_diagnose_non_voter(status, observations))
     else:
-        hung = [node] if vitals.unresponsive else []
-        conditions += _check_availability([status], hung, size=len(status.members) or 1, long_outage=vitals.long_outage)
+        hung, size = [node] if vitals.unresponsive else [], len(status.members) or 1
+        availability = _check_availability([status], hung, size=size, long_outage=vitals.long_outage)
+        conditions += _explain_by_duplicates(availability, diagnose_duplicates(observations.duplicates, size))
         conditions += _check_progress(status, observations)
         conditions += _check_quotas(node, observations.reached_quotas)
         conditions += _check_configuration(status, observations)
@@ -234,15 +239,18 @@ def _check_configuration(status: StatusResponse, observations: Observations) -> 
         yield ConditionKind.INCARNATION_MISMATCH.create(node, cause, remedy)
     if configured.get(node) == "" and len(status.members) > 1:
         yield ConditionKind.ADDRESS_MISMATCH.create(node, *describe_missing_cluster(node, status.members))
+    withheld = dict(observations.withheld)
     for member in status.members:
-        address = configured.get(member.node) or member.endpoint
-        if address != member.endpoint:
-            yield ConditionKind.ADDRESS_MISMATCH.create(
-                node,
-                f"the cluster has stored {member.endpoint} for node {member.node}, but node {node}'s --cluster says "
-                f"{address}",
-                f"correct --cluster, or run `lessor member update {member.node} {address}` if the node listens there",
-            )
+        stored, address = withheld.get(member.node, member.endpoint), configured.get(member.node) or member.endpoint
+        if address == stored:
+            continue
+        cause = f"the cluster has stored {stored} for node {member.node}, but node {node}'s --cluster "
+        cause += f"says {address}" if address else "does not list it"
+        if member.node in withheld:
+            cause += f"; node {node} avoids the stored address, in case it is a copy of a machine that is still in use"
+        remedy = "correct --cluster"
+        remedy += f", or run `lessor member update {member.node} {address}` if the node listens there" * bool(address)
+        yield ConditionKind.ADDRESS_MISMATCH.create(node, cause, remedy)
 
 
 # --- several nodes ---------------------------------------------------------------------------------------------------
@@ -280,8 +288,10 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
             waiting = [status.node for status in statuses if status not in members and _awaits_admission(status)]
             size = len(newest.members) or len(responses)
             long_outage = any(RECOVERY_HINT in condition.remedy for condition in reported)
-            availability = list(
-                _check_availability(members, hung, unreachable, waiting, size=size, long_outage=long_outage)
+            duplicates = merge_duplicates(reported, size)
+            hung += [status.node for status in members if any(each.node == status.node for each in duplicates)]
+            availability = _explain_by_duplicates(
+                _check_availability(members, hung, unreachable, waiting, size=size, long_outage=long_outage), duplicates
             )
             if find_condition(availability, ConditionKind.NO_MAJORITY):
                 conditions = [_without_admission_advice(condition) for condition in conditions]
@@ -578,6 +588,12 @@ def _check_availability(
             f"member node {member.node} is unreachable at {member.endpoint}",
             f"{remedy}. {_advise_replacing(member.node)}" if leader else remedy,
         )
+
+
+def _explain_by_duplicates(availability: Iterable[Condition], duplicates: list[Condition]) -> list[Condition]:
+    """Report an ignored member as a duplicate instead of as down, since starting it would not help."""
+    nodes = {condition.node for condition in duplicates}
+    return duplicates + [condition for condition in availability if condition.node not in nodes]
 
 
 def _advise_replacing(node: int) -> str:

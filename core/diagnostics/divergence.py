@@ -1,13 +1,20 @@
 """Detects replicas that have applied different logs, as they can after a node has voted with a rolled-back disk (P1).
 
-A status has only totals, so agreement proves nothing. The comparison is sharpest if the nodes are at the same slot.
+A status has only totals and a term, so agreement proves nothing. The comparison is sharpest if the nodes are at the
+same slot.
 """
 
 from collections.abc import Sequence
 from itertools import permutations
 
-from ..wire.requests import Condition, StatusResponse
+from ..ballot import Ballot
+from ..wire.requests import Condition, Counter, StatusResponse
 from .conditions import ConditionKind
+
+
+def to_term_counters(term: Ballot) -> tuple[Counter, Counter]:
+    """Return the ballot of the latest `Lead` that a node has applied. Unlike a new field, old clients can read this."""
+    return Counter("term_counter", term.counter), Counter("term_node", term.node)
 
 
 def diagnose_divergence(statuses: Sequence[StatusResponse]) -> list[Condition]:
@@ -30,4 +37,13 @@ def _can_precede(earlier: StatusResponse, later: StatusResponse) -> bool:
     if earlier.revision > later.revision or earlier.last_token > later.last_token > 0:  # old nodes report no token
         return False
     is_same_slot = earlier.applied_upto == later.applied_upto
+    first, second = _get_term(earlier), _get_term(later)
+    if first is not None and second is not None and first > second:  # a log's terms only rise
+        return False
     return not is_same_slot or (earlier.sessions, earlier.held) == (later.sessions, later.held)
+
+
+def _get_term(status: StatusResponse) -> Ballot | None:
+    """Return None for an old node, which reports no term."""
+    counter = status.counter("term_counter", -1)
+    return None if counter < 0 else Ballot(counter, status.counter("term_node"))

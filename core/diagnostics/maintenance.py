@@ -37,6 +37,9 @@ def find_stop_blocker(node: int, responses: Mapping[str, StatusResponse | None],
         raise LessorError(f"a cluster of {size} needs every node; it is unavailable while node {node} is stopped")
     others = [member for member in listed or voters if member != node]
     problems = {member: _find_problem(voters.get(member), leader, applied_upto, newest.epoch) for member in others}
+    for condition in conditions:
+        if condition.name == ConditionKind.DUPLICATE_MEMBER and condition.node in problems:
+            problems[condition.node] = f"has been copied ({condition.name}; run `lessor doctor`)"
     working = [voters[member] for member in others if not problems[member]]
     if any(
         all(_are_connected(*pair) for pair in combinations(group, 2)) for group in combinations(working, quorum(size))

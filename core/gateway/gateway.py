@@ -174,7 +174,7 @@ class Gateway:
         self._rate_limiter = RateLimiter()
         self._now_ms = self._term_began_ms = 0
         self._announced = ClientVersions()
-        self._members = MemberDirectory(settings, self._announced)
+        self._members = MemberDirectory(self.policy, self._announced)
         self._status = StatusReporter(self.policy, self._members, self._announced)
         self._operators = OperatorService(self.policy, bootstrapper or Bootstrapper(self.policy), self._status)
         self._sweep_at_ms = 0

@@ -3,7 +3,7 @@
 from .. import limits
 from ..effects import ClientConnection
 from ..paxos.membership import resolve_voters
-from ..paxos.peer_policy import NodeSettings
+from ..paxos.peer_policy import PeerPolicy
 from ..wire import versions
 from ..wire.messages import Membership
 from ..wire.requests import Redirect
@@ -13,9 +13,10 @@ from .clients import ClientVersions
 class MemberDirectory:
     """The endpoints that clients are given: the configured ones, until the log has stored a membership."""
 
-    def __init__(self, settings: NodeSettings, announced: ClientVersions) -> None:
+    def __init__(self, policy: PeerPolicy, announced: ClientVersions) -> None:
+        settings, self._policy = policy.settings, policy
         self.membership = Membership(0, tuple(settings.endpoints), is_voter=True)
-        self.endpoints = self._configured = settings.endpoints
+        self._stored = self._configured = settings.endpoints
         self._node = settings.node
         self._announced = announced
         self._candidates: tuple[int, tuple[str, ...]] = (0, ())  # the epoch and its candidate endpoints
@@ -24,9 +25,18 @@ class MemberDirectory:
         self.membership = membership
         if membership.epoch:
             endpoints = {voter.node: voter.endpoint for voter in resolve_voters(membership, self._configured)}
-            self.endpoints = endpoints
+            self._stored = endpoints
             hints = (endpoint for node, endpoint in self._configured.items() if endpoint and node in endpoints)
             self._candidates = membership.epoch, (*dict.fromkeys((*endpoints.values(), *hints)),)[: limits.NODES_MAX]
+
+    @property
+    def endpoints(self) -> dict[int, str]:
+        """Each member's stored endpoint, or its configured one if that may lead to another copy of the cluster."""
+        stored, configured = self._stored, self._configured
+        return {node: configured.get(node, "") if self.is_withheld(node) else stored[node] for node in stored}
+
+    def is_withheld(self, node: int) -> bool:
+        return node in self._stored and self._policy.withholds(node, self._stored[node])
 
     def redirect(self, connection: ClientConnection, number: int, leader: int, *, indefinite: bool) -> Redirect:
         """Return the response that sends a client to `leader`, which is 0 if no leader is known."""
@@ -35,7 +45,10 @@ class MemberDirectory:
             # from where the client is.
             return Redirect(number, leader, "", indefinite)
         version = self._announced.get(connection.identity) or 0
-        candidates = self._candidates if version >= versions.MEMBERSHIP_CHANGES else (0, ())
+        # A client keeps an epoch's list, so it gets none until all addresses are known to be this cluster's.
+        epoch, addresses = self._candidates
+        is_usable = version >= versions.MEMBERSHIP_CHANGES and all(map(self._policy.may_dial, addresses))
+        candidates = (epoch, addresses) if is_usable else (0, ())
         return Redirect(number, leader, self.get_leader_endpoint(leader), indefinite, *candidates)
 
     def get_leader_endpoint(self, leader: int) -> str:

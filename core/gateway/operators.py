@@ -4,6 +4,7 @@ None of these requests becomes a command, so none passes the gateway's load cont
 of a snapshot. Every other request is answered with the node's status, and the operator's tool polls until it is done.
 """
 
+from dataclasses import replace
 from typing import TypeAlias, assert_never
 
 from ..effects import ClientConnection, Effects
@@ -23,7 +24,7 @@ from ..wire.messages import (
     Summary,
     Tick,
 )
-from ..wire.requests import ChangeMember, FetchBackup, InitCluster, StatusRequest, TransferLeadership
+from ..wire.requests import ChangeMember, FetchBackup, InitCluster, StatusRequest, StatusResponse, TransferLeadership
 from ..wire.routing import to_learner, to_proposer
 from .status import StatusReporter
 
@@ -62,9 +63,10 @@ class OperatorService:
                 effects.send(to_proposer(self._node), HandOver(successor))
             case ChangeMember(number=number):
                 refusal, progress = self._change_member(connection, request, leadership.leader)
-                self._status.send(
-                    connection, self._status.build(number, leadership, summary), effects, refusal, progress
-                )
+                status = self._status.build(number, leadership, summary)
+                if progress and self._status.is_endpoint_withheld(request.node):
+                    status = _without_endpoint(status, request.node)
+                self._status.send(connection, status, effects, refusal, progress)
             case InitCluster():
                 self._init_requests.append((connection, request))  # needs the current time, so wait for a tick
             case FetchBackup():
@@ -134,3 +136,9 @@ class OperatorService:
         self._bootstrapped = True
         effects.send(to_learner(self._node), outcome)
         return "", ""
+
+
+def _without_endpoint(status: StatusResponse, node: int) -> StatusResponse:
+    """Hide a member's address from `--cluster`, which `lessor member` would take for the result of its change."""
+    members = [replace(member, endpoint="") if member.node == node else member for member in status.members]
+    return replace(status, members=tuple(members))

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from ..diagnostics.diagnosis import Observations, diagnose_node
+from ..diagnostics.divergence import to_term_counters
 from ..effects import ClientConnection, Effects
 from ..paxos.peer_policy import PeerPolicy
 from ..value import value
@@ -58,7 +59,7 @@ class StatusReporter:
             held=summary.held,
             waiting=summary.waiting,
             revision=summary.revision,
-            counters=update.counters,
+            counters=(*update.counters, *to_term_counters(summary.term)),
             namespaces=summary.namespaces,
             semaphores=summary.semaphores,
             pins=summary.pins,
@@ -82,6 +83,10 @@ class StatusReporter:
             incarnation=settings.incarnation,
             last_token=summary.last_token,
         )
+
+    def is_endpoint_withheld(self, node: int) -> bool:
+        """Return whether a status has another endpoint for this member than the stored one."""
+        return self._members.is_withheld(node)
 
     def send(
         self,

@@ -72,6 +72,7 @@ These decide who may vote:
 - `bootstrap.py` creates the first state of a new cluster, as for `lessor init`.
 - `peer_policy.py` decides whose packets a node accepts, so that a node that has lost its data directory cannot vote as
   the member that it once was.
+- `relocation.py` keeps a node that may be a copy from contacting the cluster that it was copied from.
 - `rollback.py` extends the acceptor to detect a disk that was restored from an older copy, and so has lost promises.
 
 Finally, `entry_failure.py` has the error that stops a node if applying an entry raises an exception.

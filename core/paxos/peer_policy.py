@@ -1,8 +1,8 @@
 """Whose packets a node accepts, where it sends its own, and when it must yield to an older cluster.
 
 A member is identified by its node ID and the incarnation of its data directory, both recorded in the log. An address
-proves nothing, so a node is free to try several addresses for a peer. Before state version 4, each peer instead trusts
-the first incarnation that it sees for each initial member.
+proves nothing, so a node is free to try several addresses for a peer, apart from those in `relocation.py`. Before state
+version 4, each peer instead trusts the first incarnation that it sees for each initial member.
 
 Only members may vote, but a chosen entry is the same wherever it comes from (P1). A node therefore learns chosen
 entries from any node of its cluster, member or not. Otherwise, a node that has missed a membership change might reject
@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from .. import endpoints, limits
+from ..effects import Role
 from ..state.records import StateHeader
 from ..value import value
 from ..wire import versions
@@ -32,6 +33,7 @@ from ..wire.messages import (
     SnapshotChunk,
 )
 from .membership import describe_missing_cluster, resolve_voters
+from .relocation import find_withheld
 
 ESTABLISHED: Final = INT_MAX
 """The age reported by an established cluster, which never yields to another."""
@@ -118,8 +120,15 @@ class PeerPolicy:
         self._former_incarnations: dict[int, int] = {}  # the incarnations of the members before the last change
         self._view: tuple[Membership, dict[int, int]] = (Membership(0, (), is_voter=False), {})
         self._ahead: tuple[Origin, ...] = ()  # the last nodes that said hello from a later epoch
-        self._routes: tuple[object, object, object, dict[int, tuple[str, ...]]] = (None, None, None, {})
+        self._routes: tuple[object, object, object, object, dict[int, tuple[str, ...]]] = (None, None, None, None, {})
+        self._withheld: dict[int, str] = {}  # written by the learner at startup, and then by the proposer
+        self._probe: Probe | None = None
         self.change_members(Membership(0, tuple(sorted(settings.endpoints)), is_voter=not settings.joined))
+
+    def load_members(self, stored: Membership) -> None:
+        """Adopt the membership that the node has started with."""
+        self._withheld = find_withheld(stored, self.settings.node, self.settings.endpoints)
+        self.change_members(stored)
 
     def update_cluster(self, header: StateHeader) -> None:
         self.cluster, self.clock_ms = header.cluster, header.clock_ms
@@ -181,12 +190,19 @@ class PeerPolicy:
         """If the sender is in a later epoch, record its addresses and return the news for the proposer."""
         if origin.cluster and hello.to_incarnation == self.settings.incarnation != 0:
             self.bind(origin.cluster)  # an initial member may have missed the slot that assigned the identity
+        if self._withheld.get(origin.node) in origin.addresses and self.classify(origin) is SenderKind.MEMBER:
+            self._withheld = {node: address for node, address in self._withheld.items() if node != origin.node}
         if not self._is_ahead(origin):
             return None
         if origin not in self._ahead:
             others = [other for other in self._ahead if other.incarnation != origin.incarnation]
             self._ahead = (origin, *others)[: limits.NODES_MAX]
         return LaterEpoch(origin.node, origin.epoch)
+
+    def receive_own_probe(self, probe: Probe) -> None:
+        """Handle a probe with this node's ID, which may also come from a copy of it."""
+        if probe == self._probe:
+            self._withheld = {}
 
     def _is_ahead(self, origin: Origin) -> bool:
         is_peer = origin.node != self.settings.node and origin.cluster == self.bound_cluster != 0
@@ -260,10 +276,27 @@ class PeerPolicy:
     # --- sending -----------------------------------------------------------------------------------------------------
 
     @property
+    def withheld(self) -> dict[int, str]:
+        """The members' stored addresses that may lead to the cluster that this node was copied from."""
+        return {each.node: each.endpoint for each in self.membership.voters if self.withholds(each.node, each.endpoint)}
+
+    def withholds(self, node: int, address: str) -> bool:
+        return self._withheld.get(node) == address
+
+    def may_dial(self, address: str) -> bool:
+        return address not in self._withheld.values() or address in self.settings.endpoints.values()
+
+    def make_own_probe(self, random: float) -> Probe:
+        """Return the message to send to this node's own withheld address. `random` identifies the process."""
+        self._probe = self._probe or Probe(self.settings.node, 1 + int(random * 2**53), int(Role.PROPOSER))
+        return self._probe
+
+    @property
     def addresses(self) -> tuple[str, ...]:
         """This node's configured and stored addresses, which it announces in its hellos."""
         node = self.settings.node
         stored = [voter.endpoint for voter in self.membership.voters if voter.node == node and self.membership.is_voter]
+        stored = [address for address in stored if address != self._withheld.get(node)]
         return tuple(filter(endpoints.is_valid, dict.fromkeys((self.settings.endpoints[node], *stored))))
 
     @property
@@ -273,11 +306,16 @@ class PeerPolicy:
         A node in a later epoch is also tried at the addresses that it has announced, until this node has caught up. The
         same dict is returned until the addresses change.
         """
-        membership, planned, ahead = self.membership, self._planned, self._ahead
-        cached_membership, cached_plan, cached_ahead, routes = self._routes
-        if cached_membership is not membership or cached_plan is not planned or cached_ahead is not ahead:
+        membership, planned, ahead, withheld = self.membership, self._planned, self._ahead, self._withheld
+        cached_membership, cached_plan, cached_ahead, cached_withheld, routes = self._routes
+        if (
+            cached_membership is not membership
+            or cached_plan is not planned
+            or cached_ahead is not ahead
+            or cached_withheld is not withheld
+        ):
             routes = self._find_routes(membership, planned, ahead)
-            self._routes = membership, planned, ahead, routes
+            self._routes = membership, planned, ahead, withheld, routes
         return routes
 
     def _find_routes(
@@ -296,21 +334,16 @@ class PeerPolicy:
         own = self.settings.endpoints[self.settings.node]
         # An earlier release may have stored an invalid address.
         return {
-            node: tuple([address for address in addresses if address != own and endpoints.is_valid(address)])
+            node: tuple(
+                [each for each in addresses if each != own and endpoints.is_valid(each) and self.may_dial(each)]
+            )
             for node, addresses in candidates.items()
         }
 
-    def address_mismatches(self) -> list[str]:
-        """Return a warning for each member whose address in `--cluster` differs from the stored one."""
-        membership, configured, node = self.membership, self.settings.endpoints, self.settings.node
-        if not configured[node]:
-            if membership.nodes == (node,) and (membership.is_voter or self.settings.awaits_init):
-                return []
-            return ["; ".join(describe_missing_cluster(node, membership.voters))]
-        return [
-            f"the cluster has stored {voter.endpoint} for node {voter.node}, but --cluster says "
-            f"{configured[voter.node]}; both are tried. Correct --cluster or run `lessor member update {voter.node} "
-            f"{configured[voter.node]}`"
-            for voter in (membership.voters if membership.is_voter else ())
-            if voter.endpoint and configured.get(voter.node, voter.endpoint) != voter.endpoint
-        ]
+    def describe_missing_options(self) -> str:
+        """Return a warning if this node runs without `--cluster`, although it is not a single server."""
+        membership, node = self.membership, self.settings.node
+        is_single = membership.nodes == (node,) and (membership.is_voter or self.settings.awaits_init)
+        if self.settings.endpoints[node] or is_single:
+            return ""
+        return "; ".join(describe_missing_cluster(node, membership.voters))

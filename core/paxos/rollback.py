@@ -138,10 +138,12 @@ class PeerJournals:
 class JournalRolledBack(LessorError):
     """`peer` has observed commits missing from `node`'s journal, so that disk was restored from an older copy."""
 
-    def __init__(self, node: int, peer: int) -> None:
+    def __init__(self, node: int, peer: int, *, was_in_majority: bool = False) -> None:
+        """`was_in_majority` is False if that is unknown, as it always is for earlier boots from the same copy."""
         super().__init__(f"node {peer} has observed commits that are missing from node {node}'s journal")
         self.node = node
         self.peer = peer
+        self.was_in_majority = was_in_majority
 
 
 def load_peer_positions(
@@ -198,6 +200,8 @@ class RollbackCheckingAcceptor(Acceptor):
         self._saved_positions: PeerPositions = ()
         self._write_positions_at_ms = 0
         self._has_new_writes = False
+        self._early_vote: tuple[Ballot, int] | None = None  # with its slot, until that is known to be chosen
+        self._was_in_majority = False
 
     def recover(self) -> Effects:
         """Extend `Acceptor.recover` to record this boot and start the comparison."""
@@ -218,6 +222,8 @@ class RollbackCheckingAcceptor(Acceptor):
                         self._start_voting(effects)  # there is nobody left to ask; see `_change_members`
                 else:
                     effects = super().step(message)
+                    if self._pending_peers:
+                        self._note_vote(message)
             case Tick():
                 effects = Effects()
                 self._tick(message.now_ms, effects)
@@ -237,6 +243,8 @@ class RollbackCheckingAcceptor(Acceptor):
                 effects = super().step(message)
                 if isinstance(message, Progress):
                     self.version = max(self.version, message.version)
+                    if self._early_vote is not None:
+                        self._note_chosen(message.ballot, message.applied_upto)
                     if self.version > versions.FIRST and not self._counts_commits:
                         self._record_boot(effects)
         self._has_new_writes = self._has_new_writes or bool(effects.writes)
@@ -300,11 +308,24 @@ class RollbackCheckingAcceptor(Acceptor):
         ]
         effects.write(WriteBoots(self.boot_history))
 
+    def _note_vote(self, message: Prepare | Accept) -> None:
+        """Find out whether a vote counts that is cast before all peers have reported."""
+        if isinstance(message, Accept):
+            self._note_chosen(message.ballot, message.chosen_upto)
+            vote, early = self.votes.get(message.slot), self._early_vote
+            is_cast = vote is not None and vote.ballot == message.ballot == self.promised
+            if is_cast and message.slot > message.chosen_upto and (early is None or early[0] < message.ballot):
+                self._early_vote = message.ballot, message.slot
+
+    def _note_chosen(self, ballot: Ballot, chosen_upto: int) -> None:
+        if self._early_vote is not None and self._early_vote[0] == ballot and self._early_vote[1] <= chosen_upto:
+            self._was_in_majority, self._early_vote = True, None
+
     def _on_position_report(self, report: PositionReport, effects: Effects) -> None:
         if report.boot != self.boot_id or report.node not in self._pending_peers:
             return
         if was_rolled_back(self.boot_history, report.positions):
-            raise JournalRolledBack(self.node, report.node)
+            raise JournalRolledBack(self.node, report.node, was_in_majority=self._was_in_majority)
         self._pending_peers = tuple([peer for peer in self._pending_peers if peer != report.node])
         if self.is_checking and not self._pending_peers:
             self._start_voting(effects)
@@ -340,6 +361,8 @@ class RollbackCheckingAcceptor(Acceptor):
         """Finish the comparison and handle the deferred requests."""
         self.is_checking = False
         while self._deferred:
-            deferred = super().step(self._deferred.popleft())
+            deferred = super().step(message := self._deferred.popleft())
+            if self._pending_peers:
+                self._note_vote(message)
             effects.writes += deferred.writes
             effects.sends += deferred.sends

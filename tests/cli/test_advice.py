@@ -466,3 +466,30 @@ def test_members_that_a_disk_snapshot_has_made_diverge_are_restored(site):
     site.succeed("backup", site.backup)
     site.restore(1, 2, 3)
     site.check_guarantees()
+
+
+def test_a_member_whose_log_is_longer_than_its_leaders_is_reported_and_cannot_be_made_the_leader(site, monkeypatch):
+    monkeypatch.setattr(limits, "JOURNAL_POSITIONS_SAVE_INTERVAL_MS", 0)
+    for node in (1, 2, 3):
+        site.nodes[node].stop()
+    shutil.copytree(site.root / "3", site.root / "snapshot")
+    site.join(1, 3)
+    site.last_token = max(site.token() for _ in range(60))
+    ballot = site.query(1).ballot
+    site.nodes[1].stop()
+    site.set_aside(3)
+    (site.root / "snapshot").rename(site.root / "3")
+    site.join(2, 3)
+    site.token()
+
+    def node_2_leads_a_later_term():
+        for node in "32":
+            site.run("leader", "transfer", "--to", node)
+        return (status := site.query(2)).leader == 2 and status.ballot > ballot
+
+    until(node_2_leads_a_later_term, "node 2 to lead a later term than node 1 knows")
+    site.token()
+    site.join(1)
+    assert "It has already been part of a majority" in str(site.nodes[3].wait(60)[1])
+    site.expect_advice("applied different changes")
+    assert "applied different changes" in site.run("leader", "transfer", "--to", "1").err

@@ -383,3 +383,11 @@ def test_totals_that_no_single_log_explains_are_a_divergence(total: str, slot: i
     nodes = [status(1, **{total: 5}), status(2, **{total: 5}), status(3, applied_upto=slot, **{total: 6})]
     has_diverged = slot == 70 or (slot == 69 and total in ("revision", "last_token"))
     assert cluster_conditions(*nodes) == [("diverged", 0)] * has_diverged
+
+
+@pytest.mark.parametrize(("slot", "term"), [(slot, term) for slot in (69, 70, 71) for term in (4, 5, 6, None)])
+def test_terms_that_do_not_rise_with_the_log_are_a_divergence(slot: int, term: int | None) -> None:
+    counters = {} if term is None else {"term_counter": term, "term_node": 1}  # an old node reports none
+    nodes = [status(node, term_counter=5, term_node=1) for node in (1, 2)] + [status(3, applied_upto=slot, **counters)]
+    has_diverged = (term == 4 and slot >= 70) or (term == 6 and slot <= 70)
+    assert cluster_conditions(*nodes) == [("diverged", 0)] * has_diverged

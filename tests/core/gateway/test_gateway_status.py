@@ -58,7 +58,7 @@ def test_the_status_contains_what_the_node_knows_about_itself(leader: GatewayHar
                 held=2,
                 waiting=1,
                 revision=17,
-                counters=(Counter("packets_malformed", 4),),
+                counters=(Counter("packets_malformed", 4), Counter("term_counter", 0), Counter("term_node", 0)),
                 namespaces=9,
                 semaphores=8,
                 pins=7,

@@ -96,13 +96,13 @@ def test_a_waiting_node_that_has_lost_its_cluster_option_does_not_found_a_cluste
     policy = PeerPolicy(NodeSettings(1, "test", "0", {1: ""}, incarnation=11, joined=True))
     with pytest.raises(BadRequest, match="Start every node with --join"):
         Bootstrapper(policy).bootstrap(0, 0, LONG, WALL_MS)
-    assert "--cluster MEMBERS --join" in policy.address_mismatches()[0]
+    assert "--cluster MEMBERS --join" in policy.describe_missing_options()
 
 
 @pytest.mark.parametrize(("asked", "expected"), [(0, 1_800_000_000_000_000), (2**60, 2**60)])
 def test_the_tokens_of_a_single_server_start_from_the_time_of_its_init(asked, expected):  # P5
     policy = PeerPolicy(NodeSettings(1, "test", "0", {1: ""}, incarnation=11, joined=True, awaits_init=True))
-    assert not policy.address_mismatches()
+    assert not policy.describe_missing_options()
     request = Bootstrapper(policy).bootstrap(asked, 0, LONG, wall_ms=1_800_000_000_000)
     assert initial_state(request).header.last_token == expected
 

@@ -428,6 +428,24 @@ def test_a_response_for_an_earlier_boot_is_ignored() -> None:  # a forged or lat
         one.step(PositionReport(2, one.boot_id, (JournalPosition(99 * RANDOM_RANGE, 9),)))
 
 
+@pytest.mark.parametrize(
+    ("accepts", "is_known"),
+    [([], False), ([(1, 1, 0)], False), ([(1, 1, 0), (1, 2, 1)], True), ([(1, 1, 0), (2, 2, 1)], False)],
+    ids=["no vote", "not chosen yet", "chosen", "chosen in another ballot"],
+)
+def test_a_rolled_back_node_says_whether_it_knows_that_its_vote_has_counted(accepts: list, *, is_known: bool) -> None:
+    one = acceptor(JournalPosition(RANDOM_RANGE, 0))
+    one.recover()
+    one.step(PositionReport(2, one.boot_id, ()))
+    one.step(Tick(0))
+    one.step(Tick(60_000))
+    for counter, slot, chosen_upto in accepts:
+        assert one.step(Accept(Ballot(counter, 2), slot, b"x", chosen_upto)).writes
+    with pytest.raises(JournalRolledBack) as caught:
+        one.step(PositionReport(3, one.boot_id, (JournalPosition(99 * RANDOM_RANGE, 9),)))
+    assert caught.value.was_in_majority is is_known
+
+
 def membership(epoch: int, *voters: tuple[int, int], votes: bool = True) -> Membership:
     """Return a membership from pairs of a node and the epoch in which it joined."""
     members = tuple([Voter(node, f"tcp://n{node}:1", 10 * since, since) for node, since in voters])

@@ -85,8 +85,6 @@ def test_packets_go_to_the_stored_and_the_configured_address_of_members_only():
     stored = Members(1, (Voter(1, "tcp://a:1", 11), Voter(2, "tcp://x:1", 22), Voter(4, "tcp://d:1", 44, 1)))
     policy = node1(stored)
     assert policy.routes == {2: ("tcp://x:1", "tcp://b:1"), 4: ("tcp://d:1",)}
-    (line,) = policy.address_mismatches()
-    assert "lessor member update 2 tcp://b:1" in line
 
 
 def test_an_invalid_address_that_an_earlier_release_has_stored_is_skipped():

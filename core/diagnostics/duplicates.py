@@ -1,0 +1,88 @@
+"""Detects a member of which a copy runs, or has run, as when an image of its machine is booted.
+
+Both processes have the member's incarnation, but each has its own boot ID. Peers ignore the one with the lower boot
+count, even after the other has stopped (see `paxos/rollback.py`).
+"""
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+from ..ballot import quorum
+from ..paxos.membership import format_nodes
+from ..paxos.rollback import Peer
+from ..wire.requests import Condition
+from .conditions import ConditionKind
+
+WINDOW_CHECKS: Final = 5
+OVERLAP_CHECKS: Final = 3
+"""In how many checks of the window a boot must be heard although it has a successor. After a restart, the last packets
+of the previous boot fall into one or two."""
+
+BOOTS_MAX: Final = 64
+"""How many boots are remembered between two checks. Each running member has one."""
+
+
+class BootWatch:
+    """Finds the peers of which an earlier boot is still running. Any thread may call `hear`."""
+
+    def __init__(self) -> None:
+        self.duplicates: tuple[tuple[int, bool], ...] = ()
+        """Each such peer, and whether the later boot is running too."""
+        self._heard: set[tuple[Peer, int]] = set()
+        self._outlived: deque[dict[tuple[Peer, int], bool]] = deque(maxlen=WINDOW_CHECKS)
+
+    def hear(self, peer: Peer, boot_id: int) -> None:
+        """Record a packet from a member. `boot_id` is 0 if the packet does not say."""
+        if boot_id and len(self._heard) < BOOTS_MAX:
+            self._heard.add((peer, boot_id))
+
+    def check(self, is_ignored: Callable[[Peer, int], bool]) -> None:
+        """Evaluate the packets since the last check. Members send one at least every second."""
+        heard, self._heard = sorted(self._heard.copy()), set()
+        latest = dict(heard)
+        self._outlived.append(
+            {(peer, boot): boot < latest[peer] for peer, boot in heard if boot < latest[peer] or is_ignored(peer, boot)}
+        )
+        counts = Counter([boot for outlived in self._outlived for boot in outlived])
+        duplicates: dict[int, bool] = {}
+        for (peer, boot), count in counts.items():
+            if count >= OVERLAP_CHECKS:
+                has_rival = any(outlived.get((peer, boot)) for outlived in self._outlived)
+                duplicates[peer[0]] = duplicates.get(peer[0], False) or has_rival
+        self.duplicates = tuple(sorted(duplicates.items()))
+
+
+def diagnose_duplicates(duplicates: Iterable[tuple[int, bool]], size: int) -> list[Condition]:
+    """Return the conditions for the `BootWatch.duplicates` of one node, in a cluster of `size` members."""
+    causes = {
+        node: f"two running processes are node {node}: one has a copy of the other's data directory"
+        if has_rival
+        else f"node {node} is running, but is ignored, because a copy of its data directory has been started"
+        for node, has_rival in duplicates
+    }
+    return _create(causes, size)
+
+
+def merge_duplicates(reported: Iterable[Condition], size: int) -> list[Condition]:
+    """Return one condition for each member that any node has reported. The remedy depends on how many there are."""
+    return _create({each.node: each.cause for each in reported if each.name == ConditionKind.DUPLICATE_MEMBER}, size)
+
+
+def _create(causes: Mapping[int, str], size: int) -> list[Condition]:
+    """A restart is no remedy: once the copy has voted, the original looks like a disk that was rolled back."""
+    conditions = []
+    for node, cause in sorted(causes.items()):
+        if size - len(causes) >= quorum(size):
+            remedy = (
+                f"stop the copy for good. Then stop node {node}, move its data aside, start it with --join on an empty "
+                f"directory, and run `lessor member replace {node}`"
+            )
+        else:
+            remedy = (
+                f"stop the copies for good, and do not restart node {format_nodes(causes)}: too few members remain to "
+                "replace it. Stop all nodes, save the data of the last leader with `lessor backup FILE --from-data "
+                "DIR`, and restore that on all nodes (docs/operations/backup.md#a-cluster)"
+            )
+        conditions.append(ConditionKind.DUPLICATE_MEMBER.create(node, cause, remedy))
+    return conditions

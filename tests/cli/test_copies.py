@@ -1,0 +1,104 @@
+"""Copies of a cluster's machines are started beside the originals, as in a recovery drill."""
+
+import shutil
+
+import pytest
+
+import lessor
+from lessor.actors.node import Node, NodeConfig
+from lessor.cli import exit_codes
+from lessor.client.ops.status import query_status
+
+from ..support.waiting import until
+from . import test_advice
+from .test_init import free_endpoints
+
+pytestmark = [pytest.mark.slow, pytest.mark.own_node]
+
+site = test_advice.site
+
+
+def take_images(site, *nodes):
+    for node in nodes:
+        site.nodes[node].stop()
+        shutil.copytree(site.root / str(node), site.root / f"copy{node}")
+        site.join(node)
+    site.check_guarantees()
+
+
+def boot_copy(site, node, addresses):
+    """Boot it twice, so that its boot count passes that of the original, which has restarted since the image."""
+    config = NodeConfig(node, addresses, site.root / f"copy{node}", joins=True)
+    Node(config).start().stop()
+    return site._stack.enter_context(Node(config)).start()
+
+
+def list_conditions(site):
+    statuses = query_status(list(site.addresses.values()), 60).responses
+    return {condition.name for status in statuses for condition in status.conditions}
+
+
+def test_copies_of_all_members_form_a_cluster_of_their_own_and_can_take_their_new_addresses(site, run):
+    take_images(site, 1, 2, 3)
+    epoch, moved = site.query(1).epoch, free_endpoints(3)
+    for node in moved:
+        boot_copy(site, node, moved)
+    for node, address in moved.items():
+        with lessor.connect(moved[3]) as client:
+            client.acquire(("drill", node), ttl=3600, detached=True)
+            assert set(client._connection.protocol.endpoints) <= set(moved.values())
+        for status in query_status(list(moved.values()), 60).responses:
+            assert {status.leader_endpoint, *[member.endpoint for member in status.members]} <= {"", *moved.values()}
+        result = run("member", "update", str(node), address, "--endpoints", moved[3], "--request-timeout", "60")
+        assert (result.code, "updated the address" in result.err) == (exit_codes.OK, True), result.err
+    site.check_guarantees()
+    assert [site.query(node).epoch for node in moved] == [epoch] * 3
+    with lessor.connect(site.endpoints) as client:
+        assert not client.describe("drill")
+    for node in moved:  # they would be refused if their peers had heard from the copies
+        site.nodes[node].stop()
+        site.join(node)
+    site.check_guarantees()
+
+
+def test_stale_options_for_every_member_keep_working(site):
+    stale = free_endpoints(3)
+    for node in stale:
+        site.nodes[node].stop()
+    for node, address in site.addresses.items():
+        port = int(address.rpartition(":")[2])
+        config = NodeConfig(node, stale, site.root / str(node), bind="127.0.0.1", bind_port=port, joins=True)
+        site._stack.enter_context(Node(config)).start()
+    site.check_guarantees()
+    until(lambda: [each.endpoint for each in site.query(1).members] == list(site.addresses.values()), "the probe")
+
+
+def test_a_copy_of_one_member_is_reported_and_the_advice_repairs_the_cluster(site):
+    take_images(site, 3)
+    copy = boot_copy(site, 3, site.addresses | {3: free_endpoints(1)[1]})
+    site.expect_advice("two running processes are node 3")
+    copy.stop()
+    advice = site.expect_advice(r"node 3 is running, but is ignored.*?--join on an empty.*?run `lessor (.*?)`")
+    assert site.run("doctor").code != exit_codes.OK
+    assert "node 3 has been copied" in site.run("member", "can-stop", "1", timeout=3).err
+    site.set_aside(3)
+    site.join(3)
+    site.succeed(*advice[1].split())
+    until(lambda: "duplicate_member" not in list_conditions(site), "the fault to clear")
+    site.check_guarantees()
+    site.succeed("member", "can-stop", "1")
+
+
+@pytest.mark.deep
+def test_copies_of_a_majority_are_reported_and_the_advice_repairs_the_cluster(site):
+    take_images(site, 2, 3)
+    moved = free_endpoints(3) | {1: site.addresses[1]}
+    copies = [boot_copy(site, node, moved) for node in (2, 3)]
+    site.expect_advice("do not restart node 2, 3.*`lessor backup FILE --from-data DIR`")
+    for node in (*copies, *site.nodes.values()):
+        node.stop()
+    site.backup += ".last"
+    assert site._run("backup", site.backup, "--from-data", str(site.root / "1")).code == exit_codes.OK
+    site.restore(1, 2, 3)
+    site.check_guarantees()
+    assert "duplicate_member" not in list_conditions(site)

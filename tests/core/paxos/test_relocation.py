@@ -1,0 +1,63 @@
+"""A node whose --cluster differs for every member stays away from the stored addresses until it can trust them."""
+
+from dataclasses import replace
+
+import pytest
+
+from lessor.core.paxos.membership import resolve_membership
+from lessor.core.paxos.peer_policy import NodeSettings, Origin, PeerPolicy
+from lessor.core.wire.entries import Members, Voter
+from lessor.core.wire.messages import PeerHello
+
+OLD, NEW = ({node: f"tcp://{host}{node}:1" for node in (1, 2, 3)} for host in ("old", "new"))
+CLUSTER = 5
+
+
+def membership(addresses, epoch=1):
+    members = Members(epoch, tuple(Voter(node, address, 11 * node, 1) for node, address in addresses.items()))
+    return resolve_membership(members, (1, 2, 3), 1, 11, joined=True)
+
+
+def start(configured):
+    policy = PeerPolicy(NodeSettings(1, "test", "0", configured, incarnation=11, joined=True))
+    policy.cluster = CLUSTER
+    policy.load_members(membership(OLD))
+    return policy
+
+
+def test_a_copy_neither_dials_nor_announces_a_stored_address():
+    policy = start(NEW)
+    assert (policy.routes, policy.addresses) == ({2: (NEW[2],), 3: (NEW[3],)}, (NEW[1],))
+    assert start({1: NEW[1], 2: NEW[2]}).routes == {2: (NEW[2],), 3: ()}
+
+
+def test_updating_one_address_does_not_expose_the_others():
+    policy = start(NEW)
+    policy.plan(Members(2, membership(OLD | {1: NEW[1]}).voters))
+    assert policy.routes == {2: (NEW[2],), 3: (NEW[3],)}
+    policy.change_members(membership(OLD | {1: NEW[1]}, 2))
+    assert (policy.routes, policy.withheld) == ({2: (NEW[2],), 3: (NEW[3],)}, {2: OLD[2], 3: OLD[3]})
+
+
+@pytest.mark.parametrize("configured", [NEW | {1: OLD[1]}, NEW | {3: OLD[3]}, {1: ""}])
+def test_other_nodes_dial_the_stored_addresses(configured):
+    assert OLD[2] in start(configured).routes[2]
+
+
+def test_only_its_own_probe_shows_that_a_node_has_not_moved():
+    policy = start(NEW)
+    probe = policy.make_own_probe(0.5)
+    policy.receive_own_probe(start(NEW).make_own_probe(0.25))
+    assert policy.routes[2] == (NEW[2],)
+    assert policy.make_own_probe(0.75) == probe
+    policy.receive_own_probe(probe)
+    assert (policy.routes[2], policy.addresses, policy.withheld) == ((OLD[2], NEW[2]), (NEW[1], OLD[1]), {})
+
+
+def test_a_member_that_announces_its_stored_address_is_dialed_there():
+    policy, member = start(NEW), Origin(2, 22, CLUSTER, joined=True, epoch=1, addresses=(NEW[2], OLD[2]))
+    for other in (replace(member, addresses=(NEW[2],)), replace(member, incarnation=23), replace(member, cluster=6)):
+        policy.receive_hello(other, PeerHello("test", 1))
+        assert policy.routes[2] == (NEW[2],)
+    policy.receive_hello(member, PeerHello("test", 1))
+    assert policy.routes == {2: (OLD[2], NEW[2]), 3: (NEW[3],)}
