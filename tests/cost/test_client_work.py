@@ -21,8 +21,11 @@ GROWTH_MAX = 1.5 * LARGE / SMALL
 TIMER_STEPS_MAX = 40 * LARGE
 """Timers visit every waiter, and how often depends on the machine. A scan for each caller takes 100 * LARGE or more."""
 
-BOUNDED = "lessor.client.sansio.requests RequestTable._timeout_ms"
-"""It visits the requests in flight, which the send window limits, and only while responses are slow."""
+BOUNDED = tuple(
+    f"lessor.client.sansio.requests RequestTable.{name}"
+    for name in ("_timeout_ms", "_is_awaiting", "_resend_due", "_resend_at_ms", "wake_at_ms")
+)
+"""The retry timer visits the requests in flight, which the send window limits, and only while responses are slow."""
 
 ATTEMPTS = 3
 """A stall adds the work of timers and retries, but cannot hide any."""
@@ -73,12 +76,11 @@ def count_steps(endpoints, row, size):
 
 def find_excess(endpoints, row):
     small, large = (count_steps(endpoints, row, size) for size in (SMALL, LARGE))
-    del large[BOUNDED]
     assert all(counts["lessor.client.shared.sockets Pump.step"] for counts in (small, large))  # the engine was seen
     return {
         name: (small[name], count)
         for name, count in large.items()
-        if count > GROWTH_MAX * small[name] + TIMER_STEPS_MAX
+        if count > GROWTH_MAX * small[name] + TIMER_STEPS_MAX and not name.startswith(BOUNDED)
     }
 
 
