@@ -101,6 +101,7 @@ class AcquireTable:
         self._last_number = 0
         self._pending: dict[int, Acquire] = {}  # by their numbers
         self._active: set[int] = set()  # those that a tick visits; the others are queued, and rest until their deadline
+        self._active_due_ms = INT_MAX  # none of them times out earlier, unless a search for the leader cuts it short
         self._deadlines: list[tuple[int, int]] = []  # a heap of those deadlines and numbers; an entry may be stale
         self._max_unknown_claim = 0  # the highest reported claim number that was not found in `waiting`
         self._replacements = 0  # how often the cluster has been replaced
@@ -154,6 +155,7 @@ class AcquireTable:
         assert acquire.withdrawing  # so it is not resting
         acquire.deadline_ms = deadline_ms
         self._timers.wake_by(self._get_timeout_at_ms(acquire))
+        self._note_timeout(acquire)
 
     def poll_positions(self, *, on_done: Callback[list[Waiting]], deadline_ms: int | None) -> None:
         """Refresh the queue positions of all waiting claims, and report them in claim order."""
@@ -203,16 +205,30 @@ class AcquireTable:
         while self._deadlines and self._deadlines[0][0] <= self._timers.now_ms:
             if (number := heapq.heappop(self._deadlines)[1]) in self._pending:
                 self._active.add(number)
-        for acquire in [self._pending[number] for number in sorted(self._active)]:
-            if (at_ms := self._get_timeout_at_ms(acquire)) is not None and self._timers.now_ms >= at_ms:
-                if acquire.call is not None:
-                    self._time_out(acquire)
-                elif not acquire.finished:
-                    self._continue_pool(acquire)
+                self._check_timeout(self._pending[number])
+        if self._requests.search.is_active or self._timers.now_ms >= self._active_due_ms:
+            self._active_due_ms = INT_MAX
+            for acquire in [self._pending[number] for number in sorted(self._active)]:
+                self._check_timeout(acquire)
         if self.waiting and (at_ms := self._get_ask_at_ms()) is not None and self._timers.now_ms >= at_ms:
             if (first := min(self.waiting.values(), key=_get_due_ms)).ask_at_ms <= self._timers.now_ms:
                 self._ask_for_blockers(first)
             self._first_ask_at_ms = min(map(_get_due_ms, self.waiting.values()), default=INT_MAX)
+
+    def _check_timeout(self, acquire: Acquire) -> None:
+        if (at_ms := self._get_timeout_at_ms(acquire)) is None or acquire.finished:
+            return
+        if self._timers.now_ms < at_ms:
+            self._active_due_ms = min(self._active_due_ms, at_ms)
+        elif acquire.call is not None:
+            self._time_out(acquire)
+        else:
+            self._continue_pool(acquire)
+
+    def _note_timeout(self, acquire: Acquire) -> None:
+        """Call this after any change that may make an acquire time out sooner."""
+        if acquire.number in self._active and (at_ms := self._get_timeout_at_ms(acquire)) is not None:
+            self._active_due_ms = min(self._active_due_ms, at_ms)
 
     def _get_ask_at_ms(self) -> int | None:
         if self.on_blocked is None or self._requests.version < versions.INSPECTION or self._requests.search.is_active:
@@ -241,7 +257,11 @@ class AcquireTable:
     def schedule_wake(self) -> None:
         """Wake for the next timeout. A tick may have to visit every acquire, so many of them share their ticks."""
         earliest_ms = self._timers.now_ms + min(len(self._pending) // ACQUIRES_PER_MS, TIMEOUT_LATENESS_MS_MAX)
-        for number in self._active:
+        if not self._active:
+            self._active_due_ms = INT_MAX
+        elif self._active_due_ms < INT_MAX:
+            self._timers.wake_by(max(self._active_due_ms, earliest_ms))
+        for number in self._active if self._requests.search.is_active else ():
             if (at_ms := self._get_timeout_at_ms(self._pending[number])) is not None:
                 self._timers.wake_by(max(at_ms, earliest_ms))
         while self._deadlines and self._deadlines[0][1] not in self._pending:
@@ -319,6 +339,7 @@ class AcquireTable:
         )
         if acquire.deadline_ms is not None and not acquire.finished:
             acquire.call.useful_until_ms, acquire.call.give_up = acquire.deadline_ms, lambda: self._time_out(acquire)
+            self._note_timeout(acquire)
 
     def _on_claim_response(self, acquire: Acquire, result: ResultOrError) -> None:
         if isinstance(result, Picked):
@@ -346,14 +367,16 @@ class AcquireTable:
             self._finish(acquire, result)
         if acquire.claim and acquire.deadline_ms is not None:  # the deadline may have passed during the grace
             self._timers.wake_by(max(acquire.deadline_ms, self._timers.now_ms))
+        if not acquire.finished:
+            self._note_timeout(acquire)
         self._session.resume_close()
 
     def _on_queued(self, acquire: Acquire, status: ClaimStatus) -> None:
         acquire.claim, acquire.began_ms = status.claim, None
         acquire.waiters_ahead = status.waiters_ahead
         acquire.ask_at_ms = self._timers.now_ms + (ASK_OTHERS_MS if status.waiters_ahead else ASK_FIRST_MS)
-        self._add_waiting(acquire, status.claim)
         self._rest(acquire)
+        self._add_waiting(acquire, status.claim)
         if self.on_blocked is not None:
             self._timers.wake_by(max(acquire.ask_at_ms, self._may_ask_at_ms))
         call = acquire.call
@@ -370,6 +393,7 @@ class AcquireTable:
     def _add_waiting(self, acquire: Acquire, claim: int) -> None:
         self._first_ask_at_ms = min(self._first_ask_at_ms, acquire.ask_at_ms) if self.waiting else acquire.ask_at_ms
         self.waiting[claim] = acquire
+        self._note_timeout(acquire)
 
     def _rest(self, acquire: Acquire) -> None:
         """Let ticks skip a queued acquire until its deadline, unless it is withdrawn or sent again before then."""
@@ -546,6 +570,7 @@ class AcquireTable:
         acquire.withdrawing = True
         if not acquire.finished:
             self._active.add(acquire.number)
+            self._note_timeout(acquire)
         self._stop_confirming(acquire)
         if acquire.claim:
             self._withdraw_claim(acquire, acquire.claim)

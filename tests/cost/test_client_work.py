@@ -23,7 +23,7 @@ TIMER_STEPS_MAX = 40 * LARGE
 
 BOUNDED = tuple(
     f"lessor.client.sansio.requests RequestTable.{name}"
-    for name in ("_timeout_ms", "_is_awaiting", "_resend_due", "_resend_at_ms", "wake_at_ms")
+    for name in ("_timeout_ms", "_is_awaiting", "_resend_due", "_resend_at_ms", "schedule_wake")
 )
 """The retry timer visits the requests in flight, which the send window limits, and only while responses are slow."""
 
