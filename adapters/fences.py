@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final, Generic, NamedTuple
 
 from ..client.errors import BadRequest, LessorError
+from ..core.text import REVERTED_HELP
 from ..core.wire.resources import Resource
 from ..fencing import GuardBusy, StaleSnapshot, StaleToken
 from ..fencing.connections import DbApiConnection
@@ -39,9 +40,10 @@ _DIALECTS: Final[dict[str, Dialect]] = {
 _DEADLOCK_RETRIES: Final = 10
 """One transaction survives each deadlock, so a further one takes another rollback."""
 
-_OTHER_CLUSTER: Final = (
-    "The lease is still held, so unless its row has just been pruned, the tokens in this database are another "
-    "cluster's. Check that this is the right database and cluster. If so, stop the programs that use it with the "
+_STILL_HELD: Final = (
+    "The lease is still held, so unless its row has just been pruned, either lessor was reverted to a snapshot, or "
+    f"the tokens in this database are another cluster's. After a revert, see {REVERTED_HELP}. "
+    "Otherwise, check that this is the right database and cluster. If so, stop the programs that use it with the "
     "other cluster, then run `manage.py adopt_fences --database ALIAS` (Django) or "
     "`lessor.adapters.adoption.adopt_fences(connection)` (SQLAlchemy). Recreate a test database instead."
 )
@@ -188,7 +190,7 @@ class Fences(Generic[L]):
         except StaleToken as error:
             with suppress(LessorError):  # the note is only a diagnosis
                 if lease.held and fence.ask_if_held():
-                    error.add_note(_OTHER_CLUSTER)
+                    error.add_note(_STILL_HELD)
             raise
         except Exception as error:
             if is_missing_table(error):

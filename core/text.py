@@ -10,6 +10,9 @@ from typing import Final
 KEY_LABEL: Final = "lessor-key"
 """The first field of a private key that is written as one line."""
 
+REVERTED_HELP: Final = "docs/operations/troubleshooting.md#tokens-have-gone-back"
+"""The remedy for a service that was reverted to a snapshot. It ends every lease, so cite it only on evidence."""
+
 _WHOLE_NAMESPACE: Final = "the whole namespace"
 
 _BOMS: Final = {"\ufeff".encode(encoding): encoding for encoding in ("utf-8", "utf-16-le", "utf-16-be")}

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from ..core.errors import BadRequest, LessorError
-from ..core.text import format_name
+from ..core.text import REVERTED_HELP, format_name
 from ..core.wire.resources import WRITE, Resource, covers
 from .gate import GuardBusy, StaleToken, escape_marker, namespace_prefix
 
@@ -30,12 +30,16 @@ class TokenNotHeld(StaleToken):
 
 
 class PoisonedFence(StaleToken):
-    """The token is held, but the guard has recorded a higher one, which cannot have been granted for this lock."""
+    """The token is held, but the guard has recorded a higher one.
+
+    That one was not granted for this lock, or the service has forgotten it because it was reverted to a snapshot.
+    """
 
     def __str__(self) -> str:
         return (
-            f"token {self.token} for {self.name!r} is held, but the guard has recorded token {self.newest}, which was "
-            "invented or belongs to another lock or cluster; stop whatever wrote it, then call SqlGuard.repair"
+            f"token {self.token} for {self.name!r} is held, but the guard has recorded token {self.newest}. If lessor "
+            f"was reverted to a snapshot, see {REVERTED_HELP}. Otherwise, that token was invented or belongs to "
+            "another lock or cluster; stop whatever wrote it, then call SqlGuard.repair"
         )
 
 

@@ -14,6 +14,7 @@ import enum
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from ...core.text import REVERTED_HELP
 from ...core.value import value
 from ...core.wire import versions
 from ...core.wire.requests import Announce
@@ -50,9 +51,12 @@ def explain_replacement(origin: ResponseOrigin, endpoint: str, *, is_local: bool
         cause = "the servers' disks were restored from a snapshot, or a second server runs on a copy of them"
     else:
         cause = "a server has lost its volume, or a second server is running at the same address"
+    remedy = ""
+    if origin is ResponseOrigin.RESTORED:
+        remedy = f". It may also issue old fencing tokens again; see {REVERTED_HELP}"
     return (
         f"{origin.value} at {endpoint}, so it may grant locks that are still held. "
-        f"Unless that was planned, the likely cause is that {cause}"
+        f"Unless that was planned, the likely cause is that {cause}{remedy}"
     )
 
 

@@ -8,6 +8,7 @@ import pytest
 import lessor
 from lessor.adapters.fences import Fences, make_guard
 from lessor.adapters.transactions import TransactionLeases
+from lessor.core.text import REVERTED_HELP
 from lessor.fencing import StaleSnapshot, StaleToken, resource_of
 from lessor.fencing.confirm import confirm
 from lessor.fencing.paths import Fence
@@ -78,8 +79,9 @@ def supersede_before_the_fence(site, observer, monkeypatch, name, *, pruned=Fals
 @pytest.mark.parametrize("pruned", mostly_slow([False, True]))
 def test_a_holder_that_is_superseded_before_its_fence_reads_nothing(site, transaction, observer, monkeypatch, pruned):
     supersede_before_the_fence(site, observer, monkeypatch, NAME, pruned=pruned)
-    with pytest.raises(StaleToken):
+    with pytest.raises(StaleToken) as raised:
         transaction.lock(NAME, ttl=600)
+    assert not hasattr(raised.value, "__notes__"), "an ordinary loss must not suggest a restore or an adoption"
 
 
 @pytest.mark.slow
@@ -159,8 +161,9 @@ def test_failures_name_their_remedy_and_hold_no_lock(site, transaction, observer
         transaction.lock(lessor.read("x"))
     transaction.rollback()
     site.database.run(f"INSERT INTO lessor_fencing VALUES ('{observer.namespace}/account/1', 1000000)")
-    with pytest.raises(StaleToken, match="adopt_fences"):
+    with pytest.raises(StaleToken, match="adopt_fences") as raised:
         transaction.lock(NAME, ttl=600)
+    assert REVERTED_HELP in raised.value.__notes__[0]
     transaction.rollback()
     site.database.run("DROP TABLE lessor_fencing")
     with pytest.raises(lessor.BadRequest, match=r"does not exist.*migrate"):

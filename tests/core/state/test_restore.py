@@ -117,6 +117,22 @@ def test_a_second_restore_of_the_same_backup_repeats_no_token_of_the_first() -> 
     assert wrong_clock.header.last_token > max(tokens) + limits.RESTORE_COUNTER_GAP // 2
 
 
+@pytest.mark.parametrize(
+    ("in_snapshot", "issued", "wall_ms", "is_cured"),
+    [
+        pytest.param(5, 10**12, 0, True, id="small tokens, whatever the clock"),
+        pytest.param(WALL_MS * 1000, WALL_MS * 1000 + 999, WALL_MS + 1, True, id="tokens from the clock"),
+        pytest.param(WALL_MS * 1000, WALL_MS * 1000 + 10**12, WALL_MS - 1, True, id="tokens ahead of the clock"),
+        pytest.param(WALL_MS * 1000, WALL_MS * 1000 + 10**7, WALL_MS + 1000, False, id="a reverted clock"),
+        pytest.param(5, WALL_MS * 1000 + 999, WALL_MS + 1, True, id="a forgotten restore"),
+        pytest.param(5, WALL_MS * 1000 + 999, WALL_MS - 1, False, id="a forgotten restore, and a reverted clock"),
+        pytest.param(10**16, 10**16 + 10**13 + 1, WALL_MS, False, id="a forgotten restore, ahead of the clock"),
+    ],
+)
+def test_when_a_restore_outruns_the_tokens_that_a_revert_has_forgotten(in_snapshot, issued, wall_ms, is_cured) -> None:
+    assert (restore.safe_counter_start(in_snapshot, wall_ms) >= issued) == is_cured
+
+
 @pytest.mark.parametrize("days", [0, 1, 200])
 def test_tokens_that_started_from_the_clock_rise_through_any_series_of_restores_and_lost_disks(days, rng) -> None:
     wall_ms, last_token, backups = WALL_MS, 0, []
