@@ -21,6 +21,12 @@ def get_user() -> tuple[int, int]:
     return os.geteuid(), os.getegid()
 
 
+class _OwnerDenied(PermissionError):
+    """A refusal inside `acting_as`. It remembers the user, because the process is root again when it is reported."""
+
+    user: int
+
+
 @contextmanager
 def acting_as(user: int, group: int) -> Iterator[None]:
     """If this process is root, create and open files as another user. That affects all its threads.
@@ -35,7 +41,12 @@ def acting_as(user: int, group: int) -> Iterator[None]:
         os.setgroups([group])
         os.setegid(group)
         os.seteuid(user)
-        yield
+        try:
+            yield
+        except PermissionError as error:
+            denied = _OwnerDenied(error.errno, error.strerror, error.filename, None, error.filename2)
+            denied.user = user
+            raise denied from error
     finally:
         os.seteuid(0)
         os.setegid(own_group)
@@ -43,9 +54,17 @@ def acting_as(user: int, group: int) -> Iterator[None]:
 
 
 def describe_os_error(error: OSError) -> str:
-    """Return an error's text and, if access was denied, the user ID. In a container, people rarely know it."""
-    is_denied = isinstance(error, PermissionError) and sys.platform != "win32"
-    return f"{error.strerror} for user ID {get_user()[0]}" if is_denied else str(error.strerror)
+    """Return an error's text and, if access was denied, to which user. In a container, people rarely know the ID."""
+    if sys.platform == "win32" or not isinstance(error, PermissionError):
+        return str(error.strerror)
+    user = error.user if isinstance(error, _OwnerDenied) else get_user()[0]
+    reason = " (root acts as the directory's owner)" if user != 0 and os.getuid() == 0 else ""
+    return f"{error.strerror} for user ID {user}{reason}"
+
+
+def can_access(path: os.PathLike[str], mode: int) -> bool:
+    """Like `os.access`, but for the user that this process acts as, instead of the one that started it."""
+    return os.access(path, mode, effective_ids=sys.platform != "win32" and os.geteuid() != os.getuid())
 
 
 def get_shared_mode(mode: int) -> int:

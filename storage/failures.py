@@ -10,7 +10,7 @@ from typing import Any, Final, Self
 
 from ..core.errors import Corrupt, ForeignDatabase, LessorError
 from ..platforms.files import measure_free_space
-from ..platforms.users import describe_os_error
+from ..platforms.users import can_access, describe_os_error
 
 
 class StorageFailed(LessorError):
@@ -186,7 +186,7 @@ def _probe_directory(directory: Path) -> OSError | None:
 def _is_accessible(path: Path) -> bool:
     """Return whether a database and its SQLite sidecar files are readable and writable."""
     sidecars = [file for suffix in ("-wal", "-shm") if os.path.lexists(file := Path(f"{path}{suffix}"))]
-    return all(file.is_file() and os.access(file, os.R_OK | os.W_OK) for file in (path, *sidecars))
+    return all(file.is_file() and can_access(file, os.R_OK | os.W_OK) for file in (path, *sidecars))
 
 
 def _exhaustion_remedy(error: OSError, directory: Path) -> str:

@@ -13,7 +13,7 @@ from ..platforms.users import acting_as
 from .directory import DATABASE_FILES, PREVIOUS_PREFIX, RESTORE_PREFIX
 from .failures import advise_replacing_first
 from .new_cluster import create_directories
-from .parts import Part, check_part, find_occupant, list_members
+from .parts import Part, check_part, find_occupant, read_last_known
 from .replacement import Replacement
 from .stopped_node import StoppedNode
 
@@ -41,6 +41,8 @@ class Target(NamedTuple):
 class Installed(NamedTuple):
     node: StoppedNode
     previous: Path | None
+    previous_cluster_id: int = 0
+    """The ID of the cluster that a backup has replaced, or 0 if that is unknown."""
 
 
 def install_backup(target: Target, state: StateMachine, source: str, cluster: str, nodes: list[int]) -> Installed:
@@ -53,9 +55,10 @@ def install_backup(target: Target, state: StateMachine, source: str, cluster: st
     with _prepare(target.data, source) as replacement:
         staging = replacement.staging
         occupant = find_occupant(target.data, staging)
+        last_known = read_last_known(target.data, staging)
         node_id = target.node_id or (occupant.owner.node if occupant else 1)
         # A server without --cluster is node 1. So even if all its states are damaged, a cluster cannot become two.
-        if not target.cluster and (len(nodes) > 1 or node_id != 1 or len(list_members(target.data, staging)) > 1):
+        if not target.cluster and (len(nodes) > 1 or node_id != 1 or len(last_known.members) > 1):
             subject = "the backup is from" if len(nodes) > 1 else f"{target.data} is for node {node_id} of"
             advice = advise_replacing_first(node_id if target.node_id or occupant else None)
             raise WrongDirectory(
@@ -73,7 +76,7 @@ def install_backup(target: Target, state: StateMachine, source: str, cluster: st
         for file in DATABASE_FILES:
             (part / file).rename(staging / file)
         _check_options(target, node := check_part(staging, str(staging)))
-        return Installed(node, replacement.commit())
+        return Installed(node, replacement.commit(), last_known.cluster_id)
 
 
 def install_part(target: Target, part: Part, source: str) -> Installed:

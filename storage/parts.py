@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 from io import BytesIO
 from pathlib import Path, PurePosixPath
-from typing import Final
+from typing import Final, NamedTuple
 
 from ..core.errors import Corrupt, ForeignDatabase, LessorError
 from .database import Owner
@@ -99,12 +99,19 @@ def find_occupant(path: Path, scratch: Path) -> Occupant | None:
     return None
 
 
-def list_members(path: Path, scratch: Path) -> tuple[int, ...]:
-    """Return the last known members of the node in a directory that the caller has locked, or ()."""
+class LastKnown(NamedTuple):
+    """What a directory's files still say about their cluster. Whatever cannot be read is empty or 0."""
+
+    members: tuple[int, ...] = ()
+    cluster_id: int = 0
+
+
+def read_last_known(path: Path, scratch: Path) -> LastKnown:
+    """Read a directory that the caller has locked."""
     with tempfile.TemporaryDirectory(dir=scratch) as copy:
         with suppress(LessorError, OSError):
-            if members := read_stopped_node(path, Path(copy), is_locked=True).members:
-                return members
+            if (node := read_stopped_node(path, Path(copy), is_locked=True)).members:
+                return LastKnown(node.members, node.state.header.cluster)
         with suppress(LessorError):
-            return read_identity(Path(copy, "node.db"))[1]
-    return ()
+            return LastKnown(read_identity(Path(copy, "node.db"))[1])
+    return LastKnown()

@@ -236,6 +236,49 @@ def test_root_leaves_no_files_of_its_own():
         assert {(path.stat().st_uid, path.stat().st_gid) for path in Path(data).rglob("*")} == {(10001, 10002)}
 
 
+@pytest.mark.deep
+@pytest.mark.root
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.parametrize("source", [["backup", *ONE[2:]], ["new/node1"]], ids=["backup", "part"])
+@pytest.mark.parametrize("obstacle", ["parent", "lock", "node.db"])
+def test_root_is_told_which_user_was_refused(source, obstacle):
+    with tempfile.TemporaryDirectory() as parent:
+        (data := Path(parent, "data")).mkdir()
+        os.chown(data, 10001, 10002)
+        if obstacle != "parent":
+            Path(parent).chmod(0o755)
+            (data / "lock").touch()
+            os.chown(data / "lock", 10001, 10002)
+            (data / obstacle).touch()
+            os.chown(data / obstacle, 0, 0)
+            (data / obstacle).chmod(0o600)
+        result = run_process("restore", *source, "--data", str(data))
+    assert result.code == 1
+    assert "for user ID 10001 (root acts as the directory's owner)" in result.err
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [(), ("--cluster", "1=h1:7411")], ids=["server", "cluster of one"])
+def test_a_backup_with_another_cluster_id_is_installed_with_a_warning(run, options):
+    with running_node(Path("other").absolute()):
+        pass
+    assert "cluster ID" not in run("restore", "backup", "--data", "empty", *ONE[2:], *options).err
+    first = run("restore", "backup", *ONE, *options, "--json")
+    assert "cluster ID" not in first.err
+    second = run("restore", "backup", *ONE, *options, "--json")
+    assert f"data had cluster ID {first.json['cluster_id']}" in second.err
+    foreign = run("restore", "backup", "--data", "other", *ONE[2:], *options, "--json")
+    for result in (second, foreign):
+        assert (result.code, result.json.keys()) == (0, first.json.keys())
+        assert "restored or recreated since" in result.err
+        assert "wrong backup" in result.err
+
+
+def test_a_part_is_installed_without_a_warning_about_its_new_cluster_id(run):
+    result = run("restore", "new/node1", "--data", "data")
+    assert (result.code, "wrong backup" in result.err) == (0, False)
+
+
 @pytest.mark.parametrize("name", ["lessor", "production"])
 def test_making_parts_warns_about_the_backup_of_another_cluster(run, name):
     result = run("restore", "backup", "--cluster", THREE, "--cluster-name", name, "--into", "parts", *ONE[2:])
