@@ -122,7 +122,7 @@ def diagnose_node(status: StatusResponse, observations: Observations) -> tuple[C
     else:
         hung, size = [node] if vitals.unresponsive else [], len(status.members) or 1
         availability = _check_availability([status], hung, size=size, long_outage=vitals.long_outage)
-        conditions += _explain_by_duplicates(availability, diagnose_duplicates(observations.duplicates, size))
+        conditions += _explain_by_duplicates(availability, diagnose_duplicates(observations.duplicates))
         conditions += _check_progress(status, observations)
         conditions += _check_quotas(node, observations.reached_quotas)
         conditions += _check_configuration(status, observations)
@@ -288,7 +288,7 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
             waiting = [status.node for status in statuses if status not in members and _awaits_admission(status)]
             size = len(newest.members) or len(responses)
             long_outage = any(RECOVERY_HINT in condition.remedy for condition in reported)
-            duplicates = merge_duplicates(reported, size)
+            duplicates = merge_duplicates(members, size)
             hung += [status.node for status in members if any(each.node == status.node for each in duplicates)]
             availability = _explain_by_duplicates(
                 _check_availability(members, hung, unreachable, waiting, size=size, long_outage=long_outage), duplicates
@@ -593,7 +593,12 @@ def _check_availability(
 def _explain_by_duplicates(availability: Iterable[Condition], duplicates: list[Condition]) -> list[Condition]:
     """Report an ignored member as a duplicate instead of as down, since starting it would not help."""
     nodes = {condition.node for condition in duplicates}
-    return duplicates + [condition for condition in availability if condition.node not in nodes]
+    remedy = "follow the remedy for duplicate_member, and bring back any other member that is down"
+    return duplicates + [
+        replace(condition, remedy=remedy) if nodes and condition.name == ConditionKind.NO_MAJORITY else condition
+        for condition in availability
+        if condition.node not in nodes
+    ]
 
 
 def _advise_replacing(node: int) -> str:

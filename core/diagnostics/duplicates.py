@@ -5,13 +5,13 @@ count, even after the other has stopped (see `paxos/rollback.py`).
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from ..ballot import quorum
 from ..paxos.membership import format_nodes
 from ..paxos.rollback import Peer
-from ..wire.requests import Condition
+from ..wire.requests import Condition, StatusResponse
 from .conditions import ConditionKind
 
 WINDOW_CHECKS: Final = 5
@@ -53,24 +53,25 @@ class BootWatch:
         self.duplicates = tuple(sorted(duplicates.items()))
 
 
-def diagnose_duplicates(duplicates: Iterable[tuple[int, bool]], size: int) -> list[Condition]:
-    """Return the conditions for the `BootWatch.duplicates` of one node, in a cluster of `size` members."""
+def diagnose_duplicates(duplicates: Iterable[tuple[int, bool]]) -> list[Condition]:
+    """Return the conditions for one node's `BootWatch.duplicates`. It cannot know whether it has been copied itself."""
+    remedy = "stop the copy for good, restart nothing, and run `lessor doctor` with all members' endpoints"
     causes = {
         node: f"two running processes are node {node}: one has a copy of the other's data directory"
         if has_rival
         else f"node {node} is running, but is ignored, because a copy of its data directory has been started"
         for node, has_rival in duplicates
     }
-    return _create(causes, size)
+    return [ConditionKind.DUPLICATE_MEMBER.create(node, cause, remedy) for node, cause in causes.items()]
 
 
-def merge_duplicates(reported: Iterable[Condition], size: int) -> list[Condition]:
-    """Return one condition for each member that any node has reported. The remedy depends on how many there are."""
-    return _create({each.node: each.cause for each in reported if each.name == ConditionKind.DUPLICATE_MEMBER}, size)
+def merge_duplicates(members: Sequence[StatusResponse], size: int) -> list[Condition]:
+    """Return one condition for each member that any other has reported, in a cluster of `size` members.
 
-
-def _create(causes: Mapping[int, str], size: int) -> list[Condition]:
-    """A restart is no remedy: once the copy has voted, the original looks like a disk that was rolled back."""
+    A restart is no remedy: once the copy has voted, the original looks like a disk that was rolled back.
+    """
+    reported = [condition for status in members for condition in status.conditions]
+    causes = {each.node: each.cause for each in reported if each.name == ConditionKind.DUPLICATE_MEMBER}
     conditions = []
     for node, cause in sorted(causes.items()):
         if size - len(causes) >= quorum(size):
@@ -79,9 +80,10 @@ def _create(causes: Mapping[int, str], size: int) -> list[Condition]:
                 f"directory, and run `lessor member replace {node}`"
             )
         else:
+            source = max(members, key=lambda status: (status.applied_upto, status.node not in causes)).node
             remedy = (
                 f"stop the copies for good, and do not restart node {format_nodes(causes)}: too few members remain to "
-                "replace it. Stop all nodes, save the data of the last leader with `lessor backup FILE --from-data "
+                f"replace it. Stop all nodes, save the data of node {source} with `lessor backup FILE --from-data "
                 "DIR`, and restore that on all nodes (docs/operations/backup.md#a-cluster)"
             )
         conditions.append(ConditionKind.DUPLICATE_MEMBER.create(node, cause, remedy))

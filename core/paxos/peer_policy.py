@@ -121,7 +121,7 @@ class PeerPolicy:
         self._view: tuple[Membership, dict[int, int]] = (Membership(0, (), is_voter=False), {})
         self._ahead: tuple[Origin, ...] = ()  # the last nodes that said hello from a later epoch
         self._routes: tuple[object, object, object, object, dict[int, tuple[str, ...]]] = (None, None, None, None, {})
-        self._withheld: dict[int, str] = {}  # written by the learner at startup, and then by the proposer
+        self._withheld: dict[int, str] = {}  # the learner adds to it until the node votes; the proposer removes
         self._probe: Probe | None = None
         self.change_members(Membership(0, tuple(sorted(settings.endpoints)), is_voter=not settings.joined))
 
@@ -136,6 +136,8 @@ class PeerPolicy:
 
     def change_members(self, new: Membership) -> None:
         """Adopt the membership in the saved lease state."""
+        if self.settings.joined and not (new.is_voter or self._was_voter):
+            self._withheld = self._withheld | find_withheld(new, self.settings.node, self.settings.endpoints)
         self._former_incarnations = {node: self.incarnation_of(node) for node in self.membership.nodes}
         self._view = new, {voter.node: voter.incarnation for voter in resolve_voters(new, {})}
         self._was_voter |= new.is_voter

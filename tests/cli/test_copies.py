@@ -38,27 +38,40 @@ def list_conditions(site):
     return {condition.name for status in statuses for condition in status.conditions}
 
 
-def test_copies_of_all_members_form_a_cluster_of_their_own_and_can_take_their_new_addresses(site, run):
+def check_addresses(addresses):
+    for status in query_status(list(addresses.values()), 60).responses:
+        assert {status.leader_endpoint, *[member.endpoint for member in status.members]} <= {"", *addresses.values()}
+
+
+@pytest.mark.parametrize("change", ["update", "add"])
+def test_copies_of_all_members_form_a_cluster_of_their_own_and_can_change_its_members(site, run, change):
     take_images(site, 1, 2, 3)
-    epoch, moved = site.query(1).epoch, free_endpoints(3)
-    for node in moved:
-        boot_copy(site, node, moved)
-    for node, address in moved.items():
-        with lessor.connect(moved[3]) as client:
-            client.acquire(("drill", node), ttl=3600, detached=True)
-            assert set(client._connection.protocol.endpoints) <= set(moved.values())
-        for status in query_status(list(moved.values()), 60).responses:
-            assert {status.leader_endpoint, *[member.endpoint for member in status.members]} <= {"", *moved.values()}
-        result = run("member", "update", str(node), address, "--endpoints", moved[3], "--request-timeout", "60")
-        assert (result.code, "updated the address" in result.err) == (exit_codes.OK, True), result.err
-    site.check_guarantees()
-    assert [site.query(node).epoch for node in moved] == [epoch] * 3
-    with lessor.connect(site.endpoints) as client:
-        assert not client.describe("drill")
+    epoch, spare = site.query(1).epoch, free_endpoints(4)
+    moved = {node: spare[node] for node in (1, 2, 3)}
+    copies = {node: boot_copy(site, node, moved) for node in moved}
+    with lessor.connect(moved[3]) as client:
+        client.acquire(("drill", 1), ttl=3600, detached=True)
+        assert set(client._connection.protocol.endpoints) <= set(moved.values())
+    check_addresses(moved)
+    options = ("--endpoints", moved[3], "--request-timeout", "60")
+    assert "already stored" in run("member", "update", "2", site.addresses[2], *options).err
+    if change == "add":
+        site._stack.enter_context(Node(NodeConfig(4, spare, site.root / "4", joins=True))).start()
+    node = 4 if change == "add" else 1
+    result = run("member", change, str(node), spare[node], *options)
+    assert (result.code, "nothing to do" in result.err) == (exit_codes.OK, False), result.err
+    copies[2].stop()
+    boot_copy(site, 2, moved)
+    with lessor.connect(moved[2]) as client:
+        client.acquire(("drill", 2), ttl=3600, detached=True)
+    check_addresses(spare if change == "add" else moved)
     for node in moved:  # they would be refused if their peers had heard from the copies
         site.nodes[node].stop()
         site.join(node)
     site.check_guarantees()
+    assert [site.query(node).epoch for node in moved] == [epoch] * 3
+    with lessor.connect(site.endpoints) as client:
+        assert not client.describe("drill")
 
 
 def test_stale_options_for_every_member_keep_working(site):
@@ -94,11 +107,11 @@ def test_copies_of_a_majority_are_reported_and_the_advice_repairs_the_cluster(si
     take_images(site, 2, 3)
     moved = free_endpoints(3) | {1: site.addresses[1]}
     copies = [boot_copy(site, node, moved) for node in (2, 3)]
-    site.expect_advice("do not restart node 2, 3.*`lessor backup FILE --from-data DIR`")
+    source = site.expect_advice(r"do not restart node 2, 3.*?node (\d) with `lessor backup FILE --from-data DIR`")[1]
     for node in (*copies, *site.nodes.values()):
         node.stop()
     site.backup += ".last"
-    assert site._run("backup", site.backup, "--from-data", str(site.root / "1")).code == exit_codes.OK
+    assert site._run("backup", site.backup, "--from-data", str(site.root / source)).code == exit_codes.OK
     site.restore(1, 2, 3)
     site.check_guarantees()
     assert "duplicate_member" not in list_conditions(site)

@@ -61,3 +61,9 @@ def test_a_member_that_announces_its_stored_address_is_dialed_there():
         assert policy.routes[2] == (NEW[2],)
     policy.receive_hello(member, PeerHello("test", 1))
     assert policy.routes == {2: (OLD[2], NEW[2]), 3: (NEW[3],)}
+
+
+def test_a_node_that_joins_the_copies_withholds_the_addresses_in_their_log():
+    policy = PeerPolicy(NodeSettings(1, "test", "0", NEW, incarnation=12, joined=True))
+    policy.change_members(replace(membership(OLD), is_voter=False))
+    assert policy.routes == {2: (NEW[2],), 3: (NEW[3],)}
