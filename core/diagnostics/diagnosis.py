@@ -248,6 +248,7 @@ def _check_configuration(status: StatusResponse, observations: Observations) -> 
         cause += f"says {address}" if address else "does not list it"
         if member.node in withheld:
             cause += f"; node {node} avoids the stored address, in case it is a copy of a machine that is still in use"
+            cause += ", whose locks it would grant a second time"
         remedy = "correct --cluster"
         remedy += f", or run `lessor member update {member.node} {address}` if the node listens there" * bool(address)
         yield ConditionKind.ADDRESS_MISMATCH.create(node, cause, remedy)

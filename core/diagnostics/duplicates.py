@@ -72,19 +72,26 @@ def merge_duplicates(members: Sequence[StatusResponse], size: int) -> list[Condi
     """
     reported = [condition for status in members for condition in status.conditions]
     causes = {each.node: each.cause for each in reported if each.name == ConditionKind.DUPLICATE_MEMBER}
+    heard = {member.node for status in members for member in status.members if member.heard}
+    has_majority = len((heard | {status.node for status in members}) - causes.keys()) >= quorum(size)
     conditions = []
     for node, cause in sorted(causes.items()):
-        if size - len(causes) >= quorum(size):
+        if has_majority:
             remedy = (
                 f"stop the copy for good. Then stop node {node}, move its data aside, start it with --join on an empty "
                 f"directory, and run `lessor member replace {node}`"
             )
+        elif size - len(causes) >= quorum(size):
+            remedy = (
+                f"stop the copy for good, keep the data of node {node}, bring back the members that are down, and "
+                "check again. If their data is lost, follow docs/operations/backup.md#recover-from-a-lost-majority"
+            )
         else:
             source = max(members, key=lambda status: (status.applied_upto, status.node not in causes)).node
             remedy = (
-                f"stop the copies for good, and do not restart node {format_nodes(causes)}: too few members remain to "
-                f"replace it. Stop all nodes, save the data of node {source} with `lessor backup FILE --from-data "
-                "DIR`, and restore that on all nodes (docs/operations/backup.md#a-cluster)"
+                f"stop the copies for good, and do not restart node {format_nodes(causes)}: too few members remain for "
+                f"a replacement. Stop all nodes, save the original data of node {source} with `lessor backup FILE "
+                "--from-data DIR`, and restore that on all nodes (docs/operations/backup.md#a-cluster)"
             )
         conditions.append(ConditionKind.DUPLICATE_MEMBER.create(node, cause, remedy))
     return conditions

@@ -19,6 +19,8 @@ def check_leader(cluster: ProbedCluster) -> list[Finding]:
     leaders = {status.leader for status in statuses.values()}
     if len(leaders) != 1 or 0 in leaders:
         return []
+    if find_condition(cluster.conditions, ConditionKind.DIVERGED, ConditionKind.DUPLICATE_MEMBER):
+        return []  # "agree" would read as an all-clear
     agreement = "" if len(statuses) == 1 else f", and {format_nodes(statuses)} agree"
     return [Finding(GOOD, "leader", f"node {leaders.pop()} is the leader{agreement}")]
 
@@ -53,6 +55,8 @@ def _check_link(cluster: ProbedCluster, node_id: int, peer: MemberStatus) -> lis
     reverse_link = next((member for member in cluster.statuses[peer.node].members if member.node == node_id), None)
     if peer.heard or (reverse_link is not None and reverse_link.unreached):  # reported when checking the peer
         return []
+    if any((each.name, each.node) == (ConditionKind.DUPLICATE_MEMBER, peer.node) for each in cluster.conditions):
+        return []  # that is why it is ignored
     text = f"node {node_id} can connect to node {peer.node} but receives no messages from it"
     remedy = f"start both with the same --cluster and --cluster-name; see the log of node {node_id} for details"
     return [Finding(FAULT, "peers", text, remedy, node_id)]

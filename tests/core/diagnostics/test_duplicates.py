@@ -58,3 +58,8 @@ def test_the_remedy_is_a_restore_if_the_reports_together_leave_no_majority():
     responses = {"a": status(2, duplicates=((3, True),)), "b": status(3, duplicates=((2, True),))}
     remedies = [condition.remedy for condition in diagnose_cluster(responses) if condition.name == "duplicate_member"]
     assert ["--from-data" in remedy for remedy in remedies] == [True, True]
+
+
+def test_no_data_is_set_aside_while_the_others_are_too_few_to_admit_a_replacement():
+    responses = {"a": status(1, unheard=(2, 3), duplicates=((3, False),)), "b": None, "c": status(3, unheard=(2,))}
+    assert "keep the data of node 3" in diagnose_cluster(responses)[0].remedy
