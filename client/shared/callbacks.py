@@ -16,7 +16,7 @@ Callbacks = Iterable[Callable[[], object]]
 @functools.cache
 def import_traceback_modules() -> None:
     """Import what logging a callback's exception may need, because our threads must not; see `platforms/native.py`."""
-    for name in ("unicodedata", "_suggestions"):
+    for name in ("unicodedata", "_suggestions", "_colorize"):
         with suppress(ImportError):  # it depends on the version of Python
             import_module(name)
 

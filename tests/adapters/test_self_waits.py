@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 from sqlalchemy import create_engine, orm, text
 from sqlalchemy.ext.asyncio import AsyncSession
-from sqlalchemy.pool import StaticPool
+from sqlalchemy.pool import NullPool, StaticPool
 
 import lessor
 from lessor.adapters.sqlalchemy import lock_transaction
@@ -38,7 +38,7 @@ def lease(observer):
 def connect(database):
     """Return an engine of its own. On SQLite, it does not wait for the write lock."""
     if database.kind == "sqlite":
-        return create_engine(f"sqlite:///{database.name}?timeout=0")
+        return create_engine(f"sqlite:///{database.name}?timeout=0", poolclass=NullPool)
     return make_engine(database, "psycopg")
 
 
@@ -145,8 +145,9 @@ def test_a_busy_database_is_not_blamed_on_a_transaction_in_another(database, lea
                 lock_transaction(session, lease)
 
 
-def test_sessions_that_share_one_connection_do_not_wait(lease):
+def test_sessions_that_share_one_connection_do_not_wait(lease, request):
     Base.metadata.create_all(engine := create_engine("sqlite://", poolclass=StaticPool))
+    request.addfinalizer(engine.dispose)
     with orm.Session(engine) as first, first.begin():
         lock_transaction(first, lease)
         with orm.Session(engine) as second, second.begin():

@@ -19,10 +19,12 @@ site = test_advice.site
 
 
 def take_images(site, *nodes):
+    """Take them at one moment. A later image would remember more of its peers' journals than their images have."""
     for node in nodes:
         site.nodes[node].stop()
+    for node in nodes:
         shutil.copytree(site.root / str(node), site.root / f"copy{node}")
-        site.join(node)
+    site.join(*nodes)
     site.check_guarantees()
 
 
