@@ -507,6 +507,6 @@ def test_the_guides_asyncio_import_is_finished_by_its_successor(site, observer):
     async def main():
         return await asyncio.gather(*[names["import_accounts"](engine, fetch) for _ in "ab"], return_exceptions=True)
 
-    first, second = asyncio.run(main())
+    first, second = sorted(asyncio.run(main()), key=lambda result: result is None)  # either may connect first
     assert isinstance(first, lessor.LeaseLost | StaleToken)
     assert (second, begun) == (None, [1, 2, 2, 3, 4])

@@ -86,7 +86,8 @@ class Site(Deployment):
             client.acquire("held", ttl=60, timeout=0)
         statuses = query_status(list(self.addresses.values()), 60).responses
         assert [status.identity for status in statuses] == [statuses[0].identity] * 3
-        assert max(status.last_token for status in statuses) >= self.last_token
+        # A node's status lags behind its state.
+        until(lambda: max(self.query(node).last_token for node in self.addresses) >= self.last_token, "the last token")
         if not any(it.name == "paused_after_restore" for status in statuses for it in status.conditions):
             previous, self.last_token = self.last_token, self.token()
             assert self.last_token > previous
