@@ -237,9 +237,7 @@ def test_a_founder_that_never_started_can_be_replaced_or_removed(tmp_path: Path,
 
 
 @pytest.mark.deep
-def test_cluster_recovers_after_all_addresses_change_and_stores_the_new_ones(
-    members: Members, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_cluster_recovers_after_all_addresses_change_and_stores_the_new_ones(members: Members, run: Run) -> None:
     node = members.follower()
     members.nodes.pop(node).stop()
     members.nodes[node] = members.start_node(node, "new", joins=True)
@@ -251,11 +249,12 @@ def test_cluster_recovers_after_all_addresses_change_and_stores_the_new_ones(
     for endpoint in members.endpoints.values():
         with lessor.connect(endpoint) as client:
             assert client.acquire("x", ttl=60, timeout=60).release()
-    assert f"run `lessor member update 3 {members.endpoints[3]}`" in caplog.text
+    status = run("status", "--endpoints", ",".join(members.endpoints.values()))
+    assert f"run `lessor member update 3 {members.endpoints[3]}`" in status.out
     for member, endpoint in members.endpoints.items():
         assert members.run("update", str(member), endpoint).code == exit_codes.OK
     assert members.run("update", "3", members.endpoints[3], "--json").json == {
-        "epoch": 4,
+        "epoch": 2,  # the first update has stored all addresses
         "members": {str(member): endpoint for member, endpoint in members.endpoints.items()},
     }
 
