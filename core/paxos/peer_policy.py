@@ -192,7 +192,8 @@ class PeerPolicy:
         """If the sender is in a later epoch, record its addresses and return the news for the proposer."""
         if origin.cluster and hello.to_incarnation == self.settings.incarnation != 0:
             self.bind(origin.cluster)  # an initial member may have missed the slot that assigned the identity
-        if self._withheld.get(origin.node) in origin.addresses and self.classify(origin) is SenderKind.MEMBER:
+        is_announced = self._withheld.get(origin.node) in origin.addresses
+        if is_announced and self.classify(origin) in (SenderKind.MEMBER, SenderKind.CATCH_UP_SOURCE):
             self._withheld = {node: address for node, address in self._withheld.items() if node != origin.node}
         if not self._is_ahead(origin):
             return None

@@ -67,3 +67,12 @@ def test_a_node_that_joins_the_copies_withholds_the_addresses_in_their_log():
     policy = PeerPolicy(NodeSettings(1, "test", "0", NEW, incarnation=12, joined=True))
     policy.change_members(replace(membership(OLD), is_voter=False))
     assert policy.routes == {2: (NEW[2],), 3: (NEW[3],)}
+
+
+def test_a_joining_node_with_other_names_for_the_members_dials_the_addresses_that_they_announce():
+    """Otherwise it could not probe them, and would never be admitted."""
+    policy = PeerPolicy(NodeSettings(1, "test", "0", NEW, incarnation=12, joined=True))
+    policy.cluster = CLUSTER
+    policy.change_members(replace(membership(OLD), is_voter=False))
+    policy.receive_hello(Origin(2, 22, CLUSTER, joined=True, epoch=1, addresses=(OLD[2],)), PeerHello("test", 1))
+    assert (policy.may_dial(OLD[2]), policy.may_dial(OLD[3])) == (True, False)
