@@ -10,7 +10,14 @@ import pytest
 
 from .project import ROOT
 
-COMMITS = {"0.4.0": "0521598", "0.5.0": "a914d18", "0.6.0": "3df402e1", "0.8.0": "7fe51d1d", "0.9.0": "a4c1fd2c"}
+COMMITS = {
+    "0.4.0": "0521598",
+    "0.5.0": "a914d18",
+    "0.6.0": "3df402e1",
+    "0.8.0": "7fe51d1d",
+    "0.9.0": "a4c1fd2c",
+    "0.10.0": "28654f39",
+}
 
 
 def import_release(release, directory):
