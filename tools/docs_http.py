@@ -15,11 +15,11 @@ Row = tuple[str, ...]
 
 PAGE = Path(__file__).resolve().parents[1] / "docs/reference/http-reference.md"
 FIELD_HEADER = ("Field", "Type", "Meaning")
-PARAMETER_HEADER = ("Parameter", "In", "Type", "Meaning")
+PARAMETER_HEADER = ("Parameter", "Type", "Meaning")
 LARGEST_SHOWN_LIMIT = 10**15
 """Higher limits only say that a number must fit in 64 bits."""
 
-COMMON_MIN = 3
+COMMON_MIN = 2
 """A parameter or field that is the same in this many places is described only once."""
 
 INTRODUCTION = """\
@@ -33,7 +33,8 @@ description in OpenAPI 3.1 format from `GET /api/openapi.json`.
 
 - Request and response bodies are JSON. Integers can need 64 bits.
 - Durations are in seconds. Fields whose names end in `_ms` are Unix times in milliseconds.
-- Parameters and request fields are optional unless they are marked as required.
+- Parameters and request fields are optional unless they are marked as required. A parameter belongs in the query
+  string unless it is marked as a header.
 - If the server has an [access token](web.md#who-may-use-it), send the header `Authorization: Bearer TOKEN`.
 - A *claim* is a request for a lock, whether waiting or granted. The [glossary](../start/glossary.md)
   has the other terms."""
@@ -48,14 +49,13 @@ def render_page() -> str:
         for method, operation in item.items()
         if method != "parameters"
     }
-    index = [(link(f"`{title}`"), operation["summary"].split(". ")[0]) for title, operation in operations.items()]
     code = schemas["Error"]["properties"]["code"]
     errors = re.findall(r"^- (`\w+`) \((\d+)\): (.*)$", code["description"], re.MULTILINE)
     code["description"] = "One of the [error codes](#error-codes)."
 
-    parts = [INTRODUCTION, "## Operations", table(("Operation", "Purpose"), index)]
+    parts = [INTRODUCTION, "## Operations"]
     parameters = [parameter for operation in operations.values() for parameter in operation["parameters"]]
-    common = find_common(parameter_row(parameter) for parameter in parameters if not parameter.get("required"))
+    common = find_common(parameter_row(parameter) for parameter in parameters if parameter["in"] != "path")
     for title, operation in operations.items():
         parts += [f"### `{title}`", *render_operation(operation, common)]
     parts += [
@@ -67,7 +67,8 @@ def render_page() -> str:
         "## Objects",
         *render_objects(schemas),
     ]
-    return "\n\n".join(filter(None, parts)) + "\n"
+    page = "\n\n".join(filter(None, parts)) + "\n"
+    return re.sub(r"docs/(internals/\w+\.md#[\w-]+)", r"[the internals](../\1)", page)
 
 
 def find_common(rows: Iterable[Row]) -> list[Row]:
@@ -80,7 +81,8 @@ def find_common(rows: Iterable[Row]) -> list[Row]:
 
 
 def render_operation(operation: Schema, common: list[Row]) -> Iterator[str]:
-    yield wrap(operation["summary"])
+    in_path = [parameter for parameter in operation["parameters"] if parameter["in"] == "path"]
+    yield wrap(" ".join([operation["summary"], *map(describe_placeholder, in_path)]))
     yield wrap(operation.get("description", ""))
     status, response = next(iter(operation["responses"].items()))
     [(media_type, content)] = response["content"].items()
@@ -90,12 +92,17 @@ def render_operation(operation: Schema, common: list[Row]) -> Iterator[str]:
         yield "**Request body:**" if body["required"] else "**Request body (optional):**"
         schema = body["content"]["application/json"]["schema"]
         yield wrap(schema.get("description", ""))
-        yield table(FIELD_HEADER, field_rows(schema, "", is_request=True))
+        yield table(FIELD_HEADER, field_rows(schema, "", {}, is_request=True))
 
-    rows = [parameter_row(parameter) for parameter in operation["parameters"]]
+    rows = [parameter_row(parameter) for parameter in operation["parameters"] if parameter not in in_path]
     yield from render_rows(PARAMETER_HEADER, rows, common)
     for parameter in operation["parameters"]:
         yield wrap(parameter["description"].partition("\n\n")[2])
+
+
+def describe_placeholder(parameter: Schema) -> str:
+    meaning = parameter["description"]
+    return f"`{{{parameter['name']}}}` is {meaning[0].lower()}{meaning[1:]}"
 
 
 def parameter_row(parameter: Schema) -> Row:
@@ -103,8 +110,8 @@ def parameter_row(parameter: Schema) -> Row:
     meaning = parameter["description"].partition("\n\n")[0]  # a cell holds only one paragraph
     if schema.get("default"):
         meaning += f" The default is `{schema['default']}`."
-    name = f"`{parameter['name']}`" + (" (required)" if parameter.get("required") else "")
-    return name, parameter["in"], render_type(schema), f"{meaning} {schema.get('description', '')}"
+    notes = [" (header)" if parameter["in"] == "header" else "", " (required)" if parameter.get("required") else ""]
+    return f"`{parameter['name']}`{''.join(notes)}", render_type(schema), f"{meaning} {schema.get('description', '')}"
 
 
 def omit_inherited(schema: Schema, lease: Schema) -> Schema:
@@ -119,8 +126,10 @@ def omit_inherited(schema: Schema, lease: Schema) -> Schema:
 
 def render_objects(schemas: Schema) -> Iterator[str]:
     objects = {name: omit_inherited(schema, schemas["Lease"]) for name, schema in sorted(schemas.items())}
-    rows = {name: list(field_rows(schema, "", is_request=False)) for name, schema in objects.items()}
-    common = find_common(row for fields in rows.values() for row in fields)
+    rows = {name: list(field_rows(schema, "", {}, is_request=False)) for name, schema in objects.items()}
+    every_row = [row for fields in rows.values() for row in fields]
+    nested = {re.split(r"[.\[]", row[0])[0] + "`" for row in every_row if "." in row[0]}  # these stay with their parts
+    common = find_common(row for row in every_row if "." not in row[0] and row[0] not in nested)
     yield "### Common fields"
     yield table(FIELD_HEADER, common)
     for name, schema in objects.items():
@@ -138,18 +147,21 @@ def render_rows(header: Row, rows: Sequence[Row], common: Sequence[Row]) -> Iter
         yield table(header, own)
 
 
-def field_rows(schema: Schema, parent: str, *, is_request: bool) -> Iterator[tuple[str, str, str]]:
-    """Yield a row for each field, including those of nested objects, as in `resources[].path`."""
+def field_rows(schema: Schema, parent: str, outer: Schema, *, is_request: bool) -> Iterator[Row]:
+    """Yield a row for each field, including nested ones like `resources[].path`. `outer` has the top-level fields."""
     for choice in choices(schema):
-        yield from field_rows(choice, parent, is_request=is_request)
+        yield from field_rows(choice, parent, outer, is_request=is_request)
     if "items" in schema:
-        yield from field_rows(schema["items"], f"{parent}[]", is_request=is_request)
+        yield from field_rows(schema["items"], f"{parent}[]", outer, is_request=is_request)
     if_required, if_optional = (" (required)", "") if is_request else ("", " (may be absent)")
     for name, field in schema.get("properties", {}).items():
         path = f"{parent}.{name}" if parent else name
         note = if_required if name in schema.get("required", ()) else if_optional
+        if parent and choices(field) and choices(field) == choices(outer.get(name, {})):
+            yield f"`{path}`{note}", render_type(field), f"Like `{name}` above, but for this item only"
+            continue
         yield f"`{path}`{note}", render_type(field), field.get("description", "")
-        yield from field_rows(field, path, is_request=is_request)
+        yield from field_rows(field, path, outer or schema["properties"], is_request=is_request)
 
 
 def choices(schema: Schema) -> list[Schema]:
