@@ -1,5 +1,7 @@
 """Compares an uncontended locked transaction with `select_for_update`, in Django, with three nodes.
 
+The counts of statements include `BEGIN` and `COMMIT`.
+
 Run `python -m bench.transactions`. It needs PostgreSQL's programs and the `dev` and `bench` extras.
 """
 

@@ -1,4 +1,12 @@
-"""Offers a fixed rate of locks to CPU-limited nodes of lessor and etcd. Needs root and cgroup v1."""
+"""Offers a fixed rate of locks to CPU-limited nodes of lessor and etcd. Needs root and cgroup v1.
+
+It measures each service's capacity with 128 workers. It then offers multiples of that rate to new clusters, whether or
+not earlier calls have finished. A pair is useful if its lock was granted within 2 s and then released. Meanwhile, a
+bystander renews ten leases with a TTL of 5 s.
+
+After the load, a service is back to normal once five pairs in a row take at most twice their idle latency plus 100 ms.
+That includes up to two seconds for which the last callers keep waiting.
+"""
 
 import argparse
 import logging
