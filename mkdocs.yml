@@ -106,6 +106,7 @@ nav:
           - operations/one-server.md
           - operations/cluster.md
           - operations/kubernetes.md
+          - operations/session-directory.md
           - operations/load-balancers.md
           - operations/node-options.md
           - operations/security.md
@@ -141,6 +142,9 @@ nav:
   - Internals:
       - internals/architecture.md
       - internals/protocol.md
+      - internals/mechanisms.md
+      - internals/reading-events.md
+      - internals/counters.md
       - internals/formats.md
       - internals/proof.md
       - internals/chaos.md

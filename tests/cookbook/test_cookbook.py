@@ -24,6 +24,8 @@ from .promises import (
 )
 
 CELERY = "docs/integrations/celery.md"
+POOLS = "docs/guides/pools.md"
+RATE_LIMITS = "docs/guides/rate-limits.md"
 SCHEDULED = [never_overlaps, once_per_period(MINUTE_S)]
 ONCE = [never_overlaps, once_per_key]
 
@@ -52,8 +54,8 @@ AREAS = {
     "resources": [
         Recipe("One download for all workers", "download", ONCE),
         Recipe("A folder whose files are each processed once", "folder", [never_overlaps, succeeds_once]),
-        Recipe("N calls at a time", "semaphore", [limited(before=4, after=2)], threads=2),
-        Recipe("A rate limit", "rate", [rate_limited(10, MINUTE_S)], threads=2),
+        Recipe("Semaphores", "semaphore", [limited(before=4, after=2)], threads=2, page=POOLS),
+        Recipe("Waiting for a permit", "rate", [rate_limited(10, MINUTE_S)], threads=2, page=RATE_LIMITS),
         Recipe("A free GPU for each job", "gpu", [never_overlaps, uses_only("cuda:0", "cuda:1")]),
         Recipe("A resource shared by parallel tests", "tests", [never_overlaps], 1.0),
     ],

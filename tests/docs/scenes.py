@@ -59,8 +59,9 @@ def stopped_server(terminal: Terminal) -> None:
     server(terminal).stop()
 
 
-def production_namespace(terminal: Terminal) -> None:
-    terminal.export(LESSOR_ENDPOINTS=server(terminal).endpoints.replace("tcp:", "lessor:") + "/production")
+def partner_semaphore(terminal: Terminal) -> None:
+    server(terminal)
+    run(typed("lessor semaphore create partner-api --limit 4"))
 
 
 def reports_namespace(terminal: Terminal) -> None:

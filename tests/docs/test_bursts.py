@@ -89,7 +89,7 @@ def test_the_job_runs_again_in_a_later_period(names: dict[str, Any]) -> None:
     until(lambda: burst(names["report"])[None], "a call runs the job", interval=0.5)
 
 
-@pytest.mark.parametrize("page", ["README", "cookbook"])
+@pytest.mark.parametrize("page", ["README", "guide"])
 def test_every_call_fits_the_rate_limit_in_the_end(page: str, names: dict[str, Any]) -> None:
     job = common_job("rate_limit(") if page == "README" else example("# geocoder.py\n").text.replace("import shop", "")
     job, call = speed_up(job, 60), "geocode('Oslo')" if page == "README" else "geocode()"
@@ -143,8 +143,9 @@ def test_fastapi_answers_every_request(
 
 def test_waiting_dependencies_leave_the_threads_to_the_routes(names: dict[str, Any]) -> None:
     client = names["client"]
+    client.create_semaphore("partner-api", 4)
     with start_fastapi_after_a_kill(names, "GET", "/quote") as port, ThreadPoolExecutor() as pool:
-        with client.lock(lessor.units("partner-api", 4, limit=4)):
+        with client.lock(lessor.units("partner-api", 4)):
             statuses = pool.submit(burst, lambda: request(port, "GET", "/quote"))
             until(lambda: len(client.describe("partner-api")) == 1 + BURST, "all the requests wait at once")
         assert statuses.result() == {200: BURST}

@@ -31,6 +31,13 @@ def test_linked_pages_and_headings_exist(page: str) -> None:
         assert not anchor or anchor in anchors(name_of(target)), f"{name_of(target)}#{anchor}"
 
 
+@pytest.mark.parametrize("page", PAGES)
+def test_a_link_into_the_api_reference_names_its_target(page: str) -> None:
+    """The site can only resolve a label that is a public name. Any other link ends at the overview."""
+    labels = re.findall(r"\[([^\]]+)\]\((?:[\w./]*/)?api\.md\)", PAGES[page].prose)
+    assert [label for label in labels if not re.fullmatch(r"`lessor[\w.]*`|API\sreference|Python API", label)] == []
+
+
 def test_an_index_links_to_every_page() -> None:
     manual = {page for page in PAGES if page.startswith("docs/")}
     linked = {name_of(target) for page in manual if page.endswith("/README.md") for target, _ in links(page)}

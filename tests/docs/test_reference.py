@@ -11,6 +11,7 @@ from lessor.core.limits import EVENTS_RETAINED
 
 from ..support.nodes import running_node
 from ..support.project import PACKAGES, python_files
+from . import options
 from .manual import MANUAL, manual_text, page_with
 
 
@@ -32,6 +33,10 @@ def test_every_recipe_is_documented() -> None:
     recipes = [name for name in vars(lessor.Client) if not name.startswith("_")]
     assert "election" in recipes
     assert [name for name in recipes if not re.search(rf"[.`]{name}\b", manual_text())] == []
+
+
+def test_the_table_of_options_is_current() -> None:
+    assert options.PAGE.read_text(encoding="utf-8") == options.render_page(), "run `python -m tests.docs.options`"
 
 
 def test_the_event_limit_is_documented() -> None:

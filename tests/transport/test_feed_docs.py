@@ -24,13 +24,14 @@ from lessor.transport.security.keys import make_key, read_client_credentials, re
 from ..docs.manual import example, page_with
 from ..docs.output import to_pattern
 from ..support.nodes import running_node
+from ..support.project import ROOT
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
 RESUMING = example("saved = Path(sys.argv[2])", language="python").text
 LIVE = example("feed.connect(sys.argv[1])", language="python").text
 COMPLETE = LIVE.partition("\nfeed = ")[0] + example("itertools.cycle(sys.argv", language="python").text
-JAVASCRIPT = example('require("zeromq")', language="js").text
+JAVASCRIPT = (ROOT / "examples/subscriber.js").read_text(encoding="utf-8")
 
 
 @dataclasses.dataclass
@@ -89,7 +90,6 @@ def check_live(service: Service, output: Path, *command: str) -> None:
         lines = output.read_text().splitlines()
     assert lines[-2:] == [f"{last - 1} granted jobs/sync", f"{last} released jobs/sync"]
     check_shown(LIVE, lines[-2:])
-    check_shown(JAVASCRIPT, lines[-2:])
     assert [int(line.split()[0]) for line in lines] == list(range(last - len(lines) + 1, last + 1))
 
 

@@ -34,6 +34,9 @@ class Workers:
     each task it wins. Iteration blocks while the worker is at capacity, and resumes when this or another worker
     releases or loses a lease. Only one caller at a time should take tasks from a worker.
 
+    Stop working on a task when its `lease.ended` event is set. If a process dies, its tasks go to workers that have
+    spare capacity. Tasks are not balanced.
+
     Based on an example from YDB.
 
     >>> async def example(client):

@@ -88,7 +88,7 @@ class CachedLock(BaseLock):
     until its lease ends.
 
     So that other processes get their turn, an unused lease is released after `idle` seconds, and new blocks reuse a
-    lease for at most `tenure` seconds. Both times shrink when someone waits (docs/reference/guarantees.md#contention).
+    lease for at most `tenure` seconds. Both times shrink when someone waits (docs/internals/mechanisms.md#contention).
 
     >>> lock = client.cached_lock("tenant-7", idle=20, tenure=20)
     >>> with lock as first:

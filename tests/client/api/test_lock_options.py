@@ -1,4 +1,4 @@
-"""One table of the calls that take a lock against their options, so that similar calls cannot drift apart.
+"""Checks the calls that take a lock against one table of their options, so that similar calls cannot drift apart.
 
 Each test checks one option through all calls at once, each on its own name and thread. The waits for leases to expire
 therefore overlap.
@@ -23,65 +23,8 @@ from lessor.client.shared import client_ref, settings
 from lessor.transport.ports import ReservedPorts
 
 from ...support import databases
+from ...support.lock_options import GAPS, OPTIONS, ROWS
 from ...support.waiting import until
-
-OPTIONS = (
-    "ttl timeout data max_hold progress_timeout on_lost keeper holder detached auto_renew wait_for_release "
-    "cancel_on_loss"
-).split()
-
-TABLE = """
-                                   ttl time data max prog lost keep hold det  auto wait cancel
-lock                                +   +    +    +   +    +    +    A    A    A    A    +
-@lock                               +   +    +    +   +    +    +    A    A    A    A    +
-@lock(function)                     +   +    +    +   F    +    +    A    A    A    A    +
-try_lock                            +   +    +    +   +    +    +    A    A    A    A    +
-Client.lock                         +   +    +    +   +    +    +    +    +    +    +    +
-@Client.lock                        +   +    +    +   +    +    +    +    +    +    +    +
-Client.try_lock                     +   +    +    +   +    +    +    +    +    +    +    +
-Client.read_lock                    +   +    +    +   +    +    +    A    A    A    A    +
-Client.write_lock                   +   +    +    +   +    +    +    A    A    A    A    +
-Client.lock_all                     +   +    +    +   +    +    +    A    A    A    A    +
-lock_any                            +   +    +    +   +    +    +    A    A    A    A    +
-Client.lock_any                     +   +    +    +   +    +    +    A    A    A    A    +
-@once                               +   +    +    +   F    +    +    A    A    A    A    +
-@Client.once                        +   +    +    +   F    +    +    A    A    A    A    +
-Client.acquire                      +   +    +    +   +    +    +    +    +    +    B    B
-Client.try_acquire                  +   ~    +    +   +    +    +    +    +    +    B    B
-Client.resume                       G   ~    G    +   +    +    +    G    G    +    B    B
-Client.reentrant_lock               +   +    +    +   +    +    +    A    A    A    A    R
-@Client.reentrant_lock              +   +    +    +   +    +    +    A    A    A    A    R
-Client.cached_lock                  +   +    C    C   C    C    C    C    C    C    C    C
-Client.semaphore                    +   U    U    U   U    U    U    U    U    U    U    U
-recipes.Semaphore.acquire           +   +    +    +   +    +    +    A    A    A    B    B
-recipes.Semaphore.try_acquire       +   ~    +    +   +    +    +    A    A    A    B    B
-recipes.Semaphore.try_acquire_free  +   ~    +    +   +    +    +    A    A    A    B    B
-recipes.Election.campaign           +   +    V    +   +    +    +    +    E    +    B    B
-recipes.Election.try_campaign       +   ~    V    +   +    +    +    +    E    +    B    B
-@recipes.singleton                  +   +    +    +   +    +    +    A    A    A    A    J
-@Client.singleton                   +   +    +    +   +    +    +    A    A    A    A    J
-locked_transaction                  +   +    T    T   T    T    T    T    T    T    T    T
-lock_transaction                    +   +    T    T   T    T    T    T    T    T    T    T
-"""
-"""A plus sign means that the call has the option. A tilde marks a `timeout` that limits only the wait for a response.
-A letter is a deliberate gap. `cancel_on_loss` exists only in asyncio, because a thread cannot be cancelled."""
-
-GAPS = {
-    "A": "It is for leases that are managed by hand. The short forms leave that to `Client.lock` and `acquire`.",
-    "B": "The call returns a lease and has no block. `Lease.release` takes `wait`.",
-    "C": "The lease outlives each block and is shared between lock objects, so no caller's option could apply to it.",
-    "E": "A leader that outlived its client would keep the standbys waiting.",
-    "F": "The decorated function has no access to its lease, so it could never report progress.",
-    "G": "It was fixed by the grant.",
-    "J": "A job is always cancelled.",
-    "R": "Blocks and `acquire` calls share the lease and can end in any order, so there is no one block to cancel.",
-    "T": "A transaction reuses the leases that it already has, so a later call's option could not apply. Its fence "
-    "row, not its lease, keeps others out until it ends.",
-    "U": "`with semaphore:` is short for `lock(units(...))`, which has the option.",
-    "V": "It is called `value`.",
-}
-
-ROWS = {name: dict(zip(OPTIONS, cells, strict=True)) for name, *cells in map(str.split, TABLE.splitlines()[2:])}
 
 TRANSACTIONS = {
     "locked_transaction": ("django", "django"),

@@ -16,7 +16,7 @@ FORGOTTEN_MS: Final = 10_000 + 2 * HEALTHY_WAIT_MS
 
 
 class BoundedExpiry(Checker):
-    """Checks the bound in docs/reference/guarantees.md, "When a dead holder's lease ends"."""
+    """Checks the bound in docs/internals/mechanisms.md, "When a dead holder's lease ends"."""
 
     guarantee = "P13"
 
