@@ -299,7 +299,7 @@ class Shards:
         if due_ms <= self._protocol.now_ms:
             self._check_for_conflict(slot)
         show = format_command("show", acquire.operation.resources[0].path, namespace=self._terms.namespace)
-        text = f"still waiting for the lease, probably because the previous handler has not stopped; see `{show}`"
+        text = f"still waiting for the lease; its holder may not have stopped, or may have crashed; see `{show}`"
         # A crashed replica's leases can outlast its membership by a third of their TTL.
         self._warn_if_late(slot, due_ms, max(PATIENCE_MS, self._terms.ttl_ms // 2), "wait", text)
 
