@@ -30,7 +30,7 @@ from ..support.waiting import until
 
 RESUMING = example("saved = Path(sys.argv[2])", language="python").text
 LIVE = example("feed.connect(sys.argv[1])", language="python").text
-COMPLETE = LIVE.partition("\nfeed = ")[0] + example("itertools.cycle(sys.argv", language="python").text
+COMPLETE = example("itertools.cycle(sys.argv", language="python").text
 JAVASCRIPT = (ROOT / "examples/subscriber.js").read_text(encoding="utf-8")
 
 
