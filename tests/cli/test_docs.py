@@ -58,7 +58,8 @@ def test_the_documented_namespace_and_semaphore_commands_work(service: str, run:
         "lessor namespace create reports",
         "lessor namespace alter reports",
         "lessor namespace describe reports",
-        "lessor semaphore create workers",
+        "lessor semaphore create partner-api",
+        "lessor semaphore resize partner-api",
     ):
         for line in typed(snippet).splitlines():
             args, rest = split_command(split_arguments(line))
