@@ -64,7 +64,9 @@ def _is_expected(name: str, text: str) -> bool:
 def _find_nearest(name: str) -> str:
     stem = re.sub(_FILLER, "", name)
     matches = [
-        *[known for known in (name, name.replace("_PATH", "_FILE"), stem) if known in SETTINGS],
+        *[known for known in (name, name.replace("_PATH", "_FILE")) if known in SETTINGS],
+        *[known for known in SETTINGS if name != stem and _is_typo(name, known)],  # SESSIONS_DIR is not SESSIONS
+        *[known for known in SETTINGS if known == stem],
         *[known for known in SETTINGS if re.sub(_FILLER, "", known) == stem],
         *[known for known in SETTINGS if sorted(known) == sorted(name)],  # JION is also one letter from JSON
         *[known for known in SETTINGS if _is_typo(name, known) or _is_typo(stem, known)],

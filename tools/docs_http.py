@@ -92,7 +92,7 @@ def render_operation(operation: Schema, common: list[Row]) -> Iterator[str]:
         yield "**Request body:**" if body["required"] else "**Request body (optional):**"
         schema = body["content"]["application/json"]["schema"]
         yield wrap(schema.get("description", ""))
-        yield table(FIELD_HEADER, field_rows(schema, "", {}, is_request=True))
+        yield table(FIELD_HEADER, field_rows(schema, "", is_request=True))
 
     rows = [parameter_row(parameter) for parameter in operation["parameters"] if parameter not in in_path]
     yield from render_rows(PARAMETER_HEADER, rows, common)
@@ -126,7 +126,7 @@ def omit_inherited(schema: Schema, lease: Schema) -> Schema:
 
 def render_objects(schemas: Schema) -> Iterator[str]:
     objects = {name: omit_inherited(schema, schemas["Lease"]) for name, schema in sorted(schemas.items())}
-    rows = {name: list(field_rows(schema, "", {}, is_request=False)) for name, schema in objects.items()}
+    rows = {name: list(field_rows(schema, "", is_request=False)) for name, schema in objects.items()}
     every_row = [row for fields in rows.values() for row in fields]
     nested = {re.split(r"[.\[]", row[0])[0] + "`" for row in every_row if "." in row[0]}  # these stay with their parts
     common = find_common(row for row in every_row if "." not in row[0] and row[0] not in nested)
@@ -147,21 +147,18 @@ def render_rows(header: Row, rows: Sequence[Row], common: Sequence[Row]) -> Iter
         yield table(header, own)
 
 
-def field_rows(schema: Schema, parent: str, outer: Schema, *, is_request: bool) -> Iterator[Row]:
-    """Yield a row for each field, including nested ones like `resources[].path`. `outer` has the top-level fields."""
+def field_rows(schema: Schema, parent: str, *, is_request: bool) -> Iterator[Row]:
+    """Yield a row for each field, including those of nested objects, as in `resources[].path`."""
     for choice in choices(schema):
-        yield from field_rows(choice, parent, outer, is_request=is_request)
+        yield from field_rows(choice, parent, is_request=is_request)
     if "items" in schema:
-        yield from field_rows(schema["items"], f"{parent}[]", outer, is_request=is_request)
+        yield from field_rows(schema["items"], f"{parent}[]", is_request=is_request)
     if_required, if_optional = (" (required)", "") if is_request else ("", " (may be absent)")
     for name, field in schema.get("properties", {}).items():
         path = f"{parent}.{name}" if parent else name
         note = if_required if name in schema.get("required", ()) else if_optional
-        if parent and choices(field) and choices(field) == choices(outer.get(name, {})):
-            yield f"`{path}`{note}", render_type(field), f"Like `{name}` above, but for this item only"
-            continue
         yield f"`{path}`{note}", render_type(field), field.get("description", "")
-        yield from field_rows(field, path, outer or schema["properties"], is_request=is_request)
+        yield from field_rows(field, path, is_request=is_request)
 
 
 def choices(schema: Schema) -> list[Schema]:

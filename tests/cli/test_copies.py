@@ -94,7 +94,10 @@ def test_a_copy_of_one_member_is_reported_and_the_advice_repairs_the_cluster(sit
     site.expect_advice("two running processes are node 3")
     copy.stop()
     advice = site.expect_advice(r"node 3 is running, but is ignored.*?--join on an empty.*?run `lessor (.*?)`")
-    assert site.run("doctor").code != exit_codes.OK
+    doctor = site.run("doctor", "--json")
+    assert doctor.code != exit_codes.OK
+    findings = {(finding["check"], finding["level"]) for finding in doctor.json["findings"]}
+    assert findings & {("leader", "good"), ("peers", "fault")} == set(), "neither an all-clear nor a second remedy"
     assert "node 3 has been copied" in site.run("member", "can-stop", "1", timeout=3).err
     site.set_aside(3)
     site.join(3)

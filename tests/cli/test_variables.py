@@ -118,3 +118,7 @@ def test_the_python_client_warns_once_even_if_it_finds_no_endpoints(call):
     printed = run("-c", f"import lessor.aio\ntry: {call}\nexcept lessor.BadRequest: {call}")
     assert printed.count(WARNING) == 1
     assert "LESSOR_BANANA" not in printed
+
+
+def test_a_typo_is_nearer_than_a_name_without_the_last_word() -> None:
+    assert find_unknown({"LESSOR_SESSIONS_DIR": "1"}) == {"LESSOR_SESSIONS_DIR": "LESSOR_SESSION_DIR"}

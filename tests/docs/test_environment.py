@@ -13,8 +13,7 @@ VARIABLE = re.compile(r'"(LESSOR_[A-Z_]+)"|os\.(?:environ\.get\(|environ\[|geten
 
 
 def test_the_table_has_every_variable_in_the_sources_and_invents_none() -> None:
-    table = PAGES["docs/reference/environment.md"].text.partition("\n## ")[0]
-    rows = re.findall(r"^\| (`.*?) \| (.*?) \|", table, re.MULTILINE)
+    rows = re.findall(r"^\| (`.*?) \| (.*?) \|", PAGES["docs/reference/environment.md"].text, re.MULTILINE)
     documented = {name: readers for names, readers in rows for name in re.findall(r"\w+", names)}
     sources = "".join(path.read_text(encoding="utf-8") for path in python_files(*PACKAGES))
     in_sources = {own or other for own, other in VARIABLE.findall(sources)}

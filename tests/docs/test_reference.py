@@ -7,7 +7,7 @@ import pytest
 
 import lessor
 import lessor.fencing
-from lessor.core.limits import EVENTS_RETAINED
+from lessor.core.limits import EVENTS_RETAINED, WEB_IDEMPOTENCY_KEYS_MAX
 
 from ..support.nodes import running_node
 from ..support.project import PACKAGES, python_files
@@ -41,6 +41,10 @@ def test_the_table_of_options_is_current() -> None:
 
 def test_the_event_limit_is_documented() -> None:
     assert f"{EVENTS_RETAINED:,} events" in manual_text()
+
+
+def test_the_limit_on_idempotency_keys_is_documented() -> None:
+    assert f"while it stores {WEB_IDEMPOTENCY_KEYS_MAX:,} of them" in manual_text()
 
 
 def test_every_fencing_name_is_documented() -> None:
