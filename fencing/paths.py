@@ -199,7 +199,11 @@ def _select_related(fence: Fence, is_below: str, columns: str) -> str:
 
 
 class PostgreSqlPathGuard(PathGuard):
-    """Locks paths with advisory locks. Under READ COMMITTED, locking and verifying take one statement each."""
+    """Locks paths with advisory locks. Under READ COMMITTED, locking and verifying take one statement each.
+
+    A statement does not see what was committed while it waited for its locks. The first one may therefore find outdated
+    tokens, which is safe: the check before the commit reads them again, and any difference can only make it fail.
+    """
 
     _IS_BELOW: Final = "name ~>=~ {low} AND name ~<~ {high}"
     _STAMP: Final = "CAST(concat('0', current_setting('lessor.stamp', true)) AS bigint)"  # NULL or empty if unset
@@ -234,13 +238,12 @@ class PostgreSqlPathGuard(PathGuard):
 
     def _lock_path(self, connection: DbApiConnection, fence: Fence, earlier: Tokens | None) -> Tokens:
         if earlier is None:
-            return self._write(connection, fence, is_first=True)
+            return self._write(connection, fence)
         if (
             earlier is not UNREAD
             and not fence.is_reused
             and not (fence.is_covered and self._is_kept(connection, fence))
         ):
-            # A statement does not see what was committed while it waited for its locks, so only a later read counts.
             found = self._read(connection, fence)
             if found.transaction != earlier.transaction:  # a statement has committed, perhaps with the token
                 fence.is_reused = True
@@ -250,8 +253,7 @@ class PostgreSqlPathGuard(PathGuard):
             if earlier is UNREAD:
                 self._confirm(connection, fence)
             return earlier if earlier is UNREAD else earlier._replace(own=fence.token)
-        found = self._write(connection, fence, is_first=False)
-        return found if found is UNREAD else self._read(connection, fence)._replace(own=found.own)
+        return self._write(connection, fence, locks_first=earlier is not UNREAD)
 
     def _is_kept(self, connection: DbApiConnection, fence: Fence) -> bool:
         if not fence.findings.is_current:
@@ -270,20 +272,25 @@ class PostgreSqlPathGuard(PathGuard):
         own = f"coalesce(({row}), (SELECT token FROM {{table}} WHERE name = ''), 0)"
         return _select_related(fence, self._IS_BELOW, f"ARRAY[{own}, {_AGGREGATES}, txid_current()]")
 
-    def _write(self, connection: DbApiConnection, fence: Fence, *, is_first: bool) -> Tokens:
+    def _write(self, connection: DbApiConnection, fence: Fence, *, locks_first: bool = False) -> Tokens:
+        """With `locks_first`, the result includes whatever was committed during the wait, at one more statement."""
         if getattr(connection, "may_autocommit", False):
             first, second = (self._query_row(connection, "SELECT txid_current()") for _ in range(2))
             if first != second:
                 raise NoTransaction("the connection is in autocommit mode; begin a transaction first")
         keys = _make_keys(fence)
         locks = [f"pg_advisory_xact_lock{'_shared' * (key != 'name_lock')}(CAST({{{key}}} AS bigint))" for key in keys]
-        # Under SERIALIZABLE, any read of this table would make transactions on unrelated names abort each other.
-        statement = (
+        upsert = (
             f"WITH locks AS (SELECT {', '.join(locks)}) "
             "INSERT INTO {table} AS fence (name, token) "
             "SELECT CAST({name} AS text), CAST({token} AS bigint) FROM locks "
-            "ON CONFLICT (name) DO UPDATE SET token = greatest(fence.token, excluded.token) "
-            f"RETURNING {self._STAMP}, set_config('lessor.stamp', CAST({{stamp}} AS text), true), "
+            "ON CONFLICT (name) DO UPDATE SET token = greatest(fence.token, excluded.token)"
+        )
+        if locks_first:  # the row too, because `SqlGuard` and pruning take no advisory locks
+            self._execute(connection, upsert, name=fence.name, token=0, **keys)
+        # Under SERIALIZABLE, any read of this table would make transactions on unrelated names abort each other.
+        statement = (
+            f"{upsert} RETURNING {self._STAMP}, set_config('lessor.stamp', CAST({{stamp}} AS text), true), "
             "CAST(current_database() AS text), pg_backend_pid(), token, current_setting('transaction_isolation'), "
             "CASE WHEN current_setting('transaction_isolation') NOT IN ('repeatable read', 'serializable') "
             f"THEN ({self._select_tokens(fence)}) END"
@@ -304,24 +311,20 @@ class PostgreSqlPathGuard(PathGuard):
                 raise StaleToken(fence.name, fence.token, found.own)
             return found
         self._confirm(connection, fence)
-        if is_first or fence.ancestors:  # a parent may have committed since the locks were lost
-            self._check_snapshot(connection, fence, is_first=is_first, may_read=isolation != "serializable")
+        self._check_snapshot(connection, fence, may_read=isolation != "serializable")
         return UNREAD
 
     def _confirm(self, connection: DbApiConnection, fence: Fence) -> None:
         if not fence.is_held():
             raise fence.make_lost_error(self._read(connection, fence).newest_related)
 
-    def _check_snapshot(self, connection: DbApiConnection, fence: Fence, *, is_first: bool, may_read: bool) -> None:
-        """Provoke a serialization failure if the row of a relative is newer than the snapshot.
-
-        Only the first check covers the floor and the children, because pruning changes those even under the locks.
-        """
-        rows = ", ".join(["('', 0)"] * is_first + [f"({{{key}}}, 0)" for key in fence.ancestors])
+    def _check_snapshot(self, connection: DbApiConnection, fence: Fence, *, may_read: bool) -> None:
+        """Provoke a serialization failure if the floor or the row of a relative is newer than the snapshot."""
+        rows = ", ".join(["('', 0)", *[f"({{{key}}}, 0)" for key in fence.ancestors]])
         self._execute(connection, "SAVEPOINT lessor_probe")
         probe = f"INSERT INTO {{table}} (name, token) VALUES {rows} ON CONFLICT (name) DO NOTHING"
         self._execute(connection, probe, **fence.ancestors)
-        if is_first and may_read:
+        if may_read:
             below = (
                 f"SELECT count(*) FROM (SELECT 1 FROM {{table}} WHERE {self._IS_BELOW} FOR SHARE SKIP LOCKED) AS below"
             )
