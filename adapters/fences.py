@@ -185,7 +185,7 @@ class Fences(Generic[L]):
     def _lock_in_database(self, fence: Fence, lease: L, earlier: Tokens | None) -> Tokens:
         is_blocked_by = partial(self._guard.is_blocked_by, self._connection, fence)
         try:
-            with self.transaction.refusing_self_wait(lease, is_blocked_by), translate_contention(fence.name):
+            with self.transaction.watching_wait(lease, is_blocked_by), translate_contention(fence.name):
                 return self._guard.lock(self._connection, fence, earlier)
         except StaleToken as error:
             with suppress(LessorError):  # the note is only a diagnosis

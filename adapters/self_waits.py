@@ -1,9 +1,12 @@
-"""Keeps a caller from waiting for a fence that its own open transaction has locked.
+"""Handles a transaction that waits for a fence which another one under the same lease has locked.
 
-Two transactions under one lease wait for each other in the database, where the lock's timeout does not apply. If one
-caller has both, that never ends, and the lease is renewed meanwhile.
+That wait is in the database, where the lock's timeout does not apply. If one caller has both transactions, it never
+ends, and the lease is renewed meanwhile. It is refused only if that is certain. Any thread or task may commit a
+SQLAlchemy session, so a long wait for one is only logged.
 """
 
+import logging
+import threading
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -11,10 +14,22 @@ from pathlib import Path
 from typing import Final
 
 from ..client.errors import LockMisused
+from ..client.runtime.task_ids import current_thread_id
 from ..client.shared.lease import BaseLease
+from ..client.warnings import is_first_warning
 from ..core.text import format_name
 from ..fencing import GuardBusy
 from ..fencing.paths import PathLock
+
+WARN_AFTER_S: Final = 10
+"""Longer than most batches take, so that transactions which merely take turns log nothing."""
+
+_ADVICE: Final = (
+    "Another transaction of this process is open under the same lease. If the code that would commit it is waiting for "
+    "this one, write through its session or connection instead, or commit it first"
+)
+
+log = logging.getLogger("lessor.client.lock")
 
 _transactions: Final[weakref.WeakKeyDictionary[BaseLease, dict[int, weakref.ref["OpenTransaction"]]]] = (
     weakref.WeakKeyDictionary()
@@ -25,39 +40,68 @@ _transactions: Final[weakref.WeakKeyDictionary[BaseLease, dict[int, weakref.ref[
 class OpenTransaction:
     """A transaction, as the others under its leases see it. Call `close` when it has ended."""
 
-    def __init__(self, is_callers: Callable[[], bool], sqlite_file: str | None) -> None:
-        """`is_callers` says whether only the current thread or task can end the transaction."""
-        self._is_callers = is_callers
-        self._file = sqlite_file
-        self._locks: dict[BaseLease, PathLock] = {}
+    def __init__(self, owner: object, sqlite_file: str | None) -> None:
+        """`owner` is the ID of the only thread that can end the transaction, or else stands for its session."""
+        self.owner = owner
+        self.sqlite_file = sqlite_file
+        self.locks: dict[BaseLease, PathLock] = {}
 
     def add(self, lease: BaseLease, lock: PathLock | None) -> None:
         if lock is not None:
-            self._locks[lease] = lock
+            self.locks[lease] = lock
             _transactions.setdefault(lease, {})[id(self)] = weakref.ref(self)
 
     def close(self) -> None:
-        while self._locks:
-            _transactions[self._locks.popitem()[0]].pop(id(self), None)
+        while self.locks:
+            _transactions[self.locks.popitem()[0]].pop(id(self), None)
 
     @contextmanager
-    def refusing_self_wait(self, lease: BaseLease, is_blocked_by: Callable[[PathLock], bool]) -> Iterator[None]:
-        """Raise LockMisused if the block, which locks a fence, has to wait for another of the caller's transactions.
+    def watching_wait(self, lease: BaseLease, is_blocked_by: Callable[[PathLock], bool]) -> Iterator[None]:
+        """Raise LockMisused if the block, which locks a fence, has to wait for its own thread or session.
 
         PostgreSQL says beforehand who has a lock. SQLite does not, but ends the wait with an error.
         """
-        others = [reference() for reference in _transactions.get(lease, {}).copy().values()]
-        own = [other for other in others if other is not None and other is not self and other._is_callers()]  # noqa: SLF001 - the same class
-        for other in own:
-            lock = other._locks.get(lease)  # noqa: SLF001 - likewise
-            if lock is not None and is_blocked_by(lock):
-                raise _make_error(lease)
-        try:
+        references = _transactions.get(lease, {}).copy().values()
+        others = [other for reference in references if (other := reference()) is not None and other is not self]
+        if not others:
             yield
+            return
+        own = [other for other in others if other.owner in (self.owner, current_thread_id())]
+        if any((lock := other.locks.get(lease)) and is_blocked_by(lock) for other in own):
+            raise _make_error(lease)
+        try:
+            with _warning_if_slow(lease):
+                yield
         except GuardBusy as error:
-            if any(_is_same_file(self._file, other._file) for other in own):  # noqa: SLF001 - likewise
+            if any(_is_same_file(self.sqlite_file, other.sqlite_file) for other in own):
                 raise _make_error(lease) from error
+            if type(error) is GuardBusy:  # a stale snapshot is no failure to wait
+                error.add_note(f"{_ADVICE}.")
             raise
+
+
+@contextmanager
+def _warning_if_slow(lease: BaseLease) -> Iterator[None]:
+    """This needs a thread, because the database's driver may block the caller's, and with it the lease's event loop."""
+    timer = threading.Timer(WARN_AFTER_S, _warn, (format_name(lease.path), lease.token))
+    timer.daemon = True
+    try:
+        with suppress(RuntimeError):  # no thread can start, as at exit
+            timer.start()
+        yield
+    finally:
+        timer.cancel()
+
+
+def _warn(name: str, token: int) -> None:
+    if is_first_warning("slow fence", name, token):
+        log.warning(
+            "a transaction has waited %g s in the database for the fence of %s. %s. To end such a wait with GuardBusy, "
+            "set PostgreSQL's lock_timeout, or SQLite's timeout",
+            WARN_AFTER_S,
+            name,
+            _ADVICE,
+        )
 
 
 def _is_same_file(left: str | None, right: str | None) -> bool:

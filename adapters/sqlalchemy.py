@@ -38,7 +38,6 @@ from ..client.durations import Duration
 from ..client.errors import BadRequest, LockMisused
 from ..client.resources import ResourceSpec
 from ..client.runtime.process import finalize
-from ..client.runtime.task_ids import list_caller_ids
 from ..client.runtime.with_statement import Caller
 from ..client.shared import task_leases
 from ..client.shared.lease import BaseLease, was_released
@@ -163,8 +162,8 @@ def lock_transaction(
     Given an exclusive lease instead of a name, this fences the transaction with it, and neither acquires nor releases
     it, so `ttl` and `timeout` do not apply. The service confirms the lease here and at the commit, which also fails if
     the lease has been released or shared. A takeover by ticket keeps the token, and so is not fenced. MariaDB and MySQL
-    refuse a lease. Transactions under one lease wait for each other in the database, so limit that wait with
-    PostgreSQL's `lock_timeout`.
+    refuse a lease. Transactions under one lease wait for each other in the database, even if one caller has both. A wait
+    of ten seconds logs a warning, and PostgreSQL's `lock_timeout` limits it.
 
     A transaction may lock a name again, or a child after its parent. Writes through other sessions are not checked, and
     two-phase transactions are not supported. If greenlets share a session, as a `scoped_session` does under eventlet or
@@ -193,7 +192,7 @@ def lock_transaction(
     Raises:
         AcquireTimeout, Unavailable: see `Client.acquire`.
         GuardBusy, StaleSnapshot, StaleToken, LeaseLost: roll the transaction back, and retry it from the start.
-        LockMisused: the call would wait for another open transaction of its own caller.
+        LockMisused: the call would wait for a name that its own caller has locked, or for its own session.
         NoTransaction: the connection is in autocommit mode.
         BadRequest: an argument is invalid, or the fence table does not exist.
 
@@ -380,17 +379,15 @@ def _protect(
     with leases.sharing(key, resources, acquired, given) as pairs:
         with translate_contention(pairs[0][1].name):  # on SQLite, a `begin` handler may wait for the write lock
             connection = _connect(session, bind)
-            transaction = vars(connection).get("_lessor_transaction") or _LockedTransaction(connection, release)
+            transaction = vars(connection).get("_lessor_transaction") or _LockedTransaction(connection, leases, release)
         if isinstance(session, Session) and isinstance(session.bind, Connection):
             transaction.join(session, [lease for _, lease in pairs])
         for fences in transaction.fences:
             fences.add(pairs, is_first=is_first and fences is transaction.fences[0])
         detect_pooler(connection)
         transaction.users.append((leases, key))
-        if (own := given if acquired is None else acquired) is not None:
-            holder = transaction.holders.get(own)
-            if holder is None or not holder.is_callers():
-                transaction.holders[own] = _Holder(own, caller)
+        if acquired is not None:
+            transaction.holders.append(_Holder(acquired, caller))
     for each in _sessions_of(session):
         each.flush()
         each.expire_all()  # these objects were read without the lock
@@ -432,14 +429,10 @@ class _Holder:
 
     def __init__(self, lease: BaseLease, caller: Caller | None) -> None:
         self._lease, self._caller = lease, caller
-        self._task_id = current_task_id() if caller is None else current_thread_id()
-        task_leases.register(self._task_id, self)
+        task_leases.register(current_task_id() if caller is None else current_thread_id(), self)
 
     def blocking_leases(self) -> list[BaseLease]:
         return [self._lease] if self._caller is None or self._caller.is_on_stack() else []
-
-    def is_callers(self) -> bool:
-        return self._task_id in list_caller_ids() and bool(self.blocking_leases())
 
 
 class _LockedTransaction(Generic[L]):
@@ -449,15 +442,14 @@ class _LockedTransaction(Generic[L]):
     transaction, whether through a session or directly.
     """
 
-    def __init__(self, connection: Connection, release: Callable[[L], object]) -> None:
+    def __init__(self, connection: Connection, leases: TransactionLeases[L], release: Callable[[L], object]) -> None:
         self._connection = connection
         self._release = release
         self._commit, self._rollback = connection._commit_impl, connection._rollback_impl  # noqa: SLF001 - see above
         wait = await_only if connection.dialect.is_async else None
-        holders: dict[L, _Holder] = {}
-        self.holders = holders
+        self.holders: list[_Holder] = []
         file = connection.engine.url.database if connection.dialect.name == "sqlite" else None
-        self._opened = OpenTransaction(lambda: any(each.is_callers() for each in holders.copy().values()), file)
+        self._opened = OpenTransaction(leases, file)
         self.fences: list[Fences[L]] = [
             Fences(guard, _DbApiConnection(connection), self._opened, setup=_SETUP, wait=wait)
             for guard in _make_guards(connection)

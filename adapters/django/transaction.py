@@ -19,7 +19,6 @@ from ...client.aio.lease import Lease as AsyncLease
 from ...client.durations import Duration
 from ...client.errors import BadRequest
 from ...client.resources import ResourceSpec
-from ...client.runtime.task_ids import list_caller_ids
 from ...client.shared.acquire_options import NO_NAME, parse_acquire_options
 from ...client.shared.functions import ensure_finished, is_coroutine_function, prepare_decorator
 from ...client.shared.lease import BaseLease
@@ -349,7 +348,6 @@ class _ConnectionHooks:
 
     def _make_fences(self) -> Fences[Lease]:
         setup = f"run: manage.py migrate --database {self._connection.alias}"
-        task_id, is_sqlite = current_task_id(), self._connection.vendor == "sqlite"
-        file = str(self._connection.settings_dict["NAME"]) if is_sqlite else None
-        opened = OpenTransaction(lambda: task_id in list_caller_ids(), file)
+        file = str(self._connection.settings_dict["NAME"]) if self._connection.vendor == "sqlite" else None
+        opened = OpenTransaction(current_task_id(), file)
         return Fences(self._guard, DbApiConnection(self._connection), opened, setup=setup)

@@ -1,6 +1,8 @@
-"""A second transaction under the same lease must not wait for its own caller, but may wait for anyone else."""
+"""A second transaction under the same lease is refused only if it would certainly wait for its own caller."""
 
 import asyncio
+import gc
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -10,10 +12,12 @@ from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.pool import NullPool, StaticPool
 
 import lessor
+from lessor.adapters import self_waits
 from lessor.adapters.sqlalchemy import lock_transaction
 from lessor.fencing import GuardBusy
 
 from ..support import databases
+from ..support.given_warnings import forget_warnings
 from ..support.tiers import database_tier
 from ..support.waiting import until
 from .stacks import Base, add_django_database, make_engine, open_stack
@@ -54,34 +58,103 @@ def is_waiting(database):
 
 @ON_BOTH
 @pytest.mark.parametrize("by_name", [False, True])
-def test_a_second_session_is_refused_until_the_first_has_ended(database, observer, by_name):
+def test_a_wait_for_a_session_ends_with_the_databases_timeout(database, observer, by_name):
     with orm.Session(connect(database)) as session, session.begin():
         lease = lock_transaction(session, NAME if by_name else observer.acquire(NAME, ttl=600))
-        with pytest.raises(lessor.LockMisused, match="commit it first"):
-            record_progress(database, lease)
-    if not by_name:
-        record_progress(database, lease)
-    assert database.balance() == int(not by_name)
+        with orm.Session(connect(database)) as second:
+            if database.kind == "postgresql":
+                second.execute(text("SET LOCAL lock_timeout = 1"))
+            with pytest.raises(GuardBusy) as raised:
+                lock_transaction(second, lease)
+    assert "commit it first" in raised.value.__notes__[0]
+
+
+@pytest.mark.parametrize("kind", ["sqlite"])
+def test_a_second_session_that_locks_the_same_name_is_refused(database):
+    with orm.Session(connect(database)) as session, session.begin():
+        lock_transaction(session, NAME)
+        with pytest.raises(lessor.LockMisused):
+            record_progress(database, NAME)
 
 
 @ON_POSTGRESQL
-def test_a_second_session_of_a_task_is_refused_but_that_of_another_task_waits(database, lease):
+def test_a_session_may_be_handed_to_a_thread_that_commits_it(database, lease):
+    def commit():
+        until(lambda: is_waiting(database), "the next batch waits")
+        session.commit()
+
+    with orm.Session(connect(database)) as session, ThreadPoolExecutor(1) as pool:
+        lock_transaction(session, lease)
+        committed = pool.submit(commit)
+        record_progress(database, lease)
+        committed.result()
+    assert database.balance() == 1
+
+
+@ON_POSTGRESQL
+def test_a_session_may_be_handed_to_a_task_that_commits_it(database, lease):
     engine = make_engine(database, "asyncpg")
 
-    async def fence():
-        async with AsyncSession(engine) as session, session.begin():
-            await lock_transaction(session, lease)
+    async def commit(session):
+        await asyncio.to_thread(until, lambda: is_waiting(database), "the next batch waits")
+        await session.commit()
 
     async def main():
-        async with AsyncSession(engine) as session, session.begin():
-            await lock_transaction(session, lease)
-            with pytest.raises(lessor.LockMisused):
-                await fence()
-            other = asyncio.create_task(fence())
-            await asyncio.to_thread(until, lambda: is_waiting(database), "the other task waits")
-        await other
+        async with AsyncSession(engine) as first, AsyncSession(engine) as second:
+            await lock_transaction(first, lease)
+            committed = asyncio.create_task(commit(first))
+            assert await lock_transaction(second, lease) is lease
+            await committed
 
     asyncio.run(main())
+
+
+@ON_POSTGRESQL
+def test_a_long_wait_is_logged_with_its_likely_cause(database, lease, caplog, monkeypatch):
+    forget_warnings()
+    monkeypatch.setattr(self_waits, "WARN_AFTER_S", 0.01)
+    with ThreadPoolExecutor(1) as pool, orm.Session(connect(database)) as session:
+        lock_transaction(session, lease)
+        second = pool.submit(record_progress, database, lease)
+        until(lambda: "lock_timeout" in caplog.text, "the wait is logged")
+        session.commit()
+        second.result()
+    assert "('dataset', '7')" in caplog.text
+
+
+@ON_POSTGRESQL
+def test_a_wait_does_not_keep_an_abandoned_session_alive(database, lease):
+    engine = create_engine(connect(database).url)  # its pool rolls back a connection that is collected
+
+    def abandon():
+        lock_transaction(session := orm.Session(engine), lease)
+        sessions.append(session)
+
+    sessions = []
+    abandon()
+    with ThreadPoolExecutor(1) as pool:
+        second = pool.submit(record_progress, database, lease)
+        until(lambda: is_waiting(database), "the next batch waits")
+        sessions.clear()
+        try:
+            until(lambda: gc.collect() >= 0 and second.done(), "the abandoned session is closed")
+        except BaseException:
+            database.run("SELECT pg_terminate_backend(pid) FROM pg_locks WHERE NOT granted")
+            raise
+        second.result()
+    engine.dispose()
+
+
+@pytest.mark.parametrize("kind", ["sqlite"])
+def test_a_transaction_under_a_lease_keeps_nothing_of_its_caller_alive(database, lease):
+    def fence(_local):
+        lock_transaction(session, lease)
+
+    with orm.Session(connect(database)) as session:
+        reference = weakref.ref(local := set())
+        fence(local)
+        del local
+        assert reference() is None
 
 
 @ON_BOTH
@@ -155,8 +228,8 @@ def test_sessions_that_share_one_connection_do_not_wait(lease, request):
 
 
 @pytest.mark.parametrize("kind", ["sqlite"])
-def test_a_plain_lock_does_not_wait_for_the_lease_of_the_callers_transaction(database, lease):
+def test_a_plain_lock_does_not_wait_for_the_name_of_the_callers_transaction(database):
     with orm.Session(connect(database)) as session, session.begin():
-        lock_transaction(session, lease)
+        lock_transaction(session, NAME)
         with pytest.raises(lessor.LockMisused), lessor.lock(NAME):
             pass
