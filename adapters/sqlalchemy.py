@@ -162,8 +162,8 @@ def lock_transaction(
     Given an exclusive lease instead of a name, this fences the transaction with it, and neither acquires nor releases
     it, so `ttl` and `timeout` do not apply. The service confirms the lease here and at the commit, which also fails if
     the lease has been released or shared. A takeover by ticket keeps the token, and so is not fenced. MariaDB and MySQL
-    refuse a lease. Transactions under one lease wait for each other in the database, even if one caller has both. A wait
-    of ten seconds logs a warning, and PostgreSQL's `lock_timeout` limits it.
+    refuse a lease. Transactions under one lease wait for each other in the database, even if one caller has both. A
+    wait of ten seconds logs a warning, and PostgreSQL's `lock_timeout` limits it.
 
     A transaction may lock a name again, or a child after its parent. Writes through other sessions are not checked, and
     two-phase transactions are not supported. If greenlets share a session, as a `scoped_session` does under eventlet or
@@ -351,9 +351,13 @@ def _get_leases(session: object) -> TransactionLeases[Any]:
     if not isinstance(session, Session | Connection):
         raise BadRequest(f"expected a SQLAlchemy session or connection, got {type(session).__name__}")
     owner: Session | Connection = next(iter(_sessions_of(session)), session)
+    is_new_part = False
     if isinstance(owner, Session) and isinstance(owner.bind, Connection):
+        is_new_part = _is_locked(owner.bind) and not vars(owner.bind)["_lessor_transaction"].has_joined(owner)
         owner = owner.bind  # the session can end while the connection's transaction goes on
     leases: TransactionLeases[Any] = vars(owner).setdefault("_lessor_leases", TransactionLeases())
+    if is_new_part:  # it may be a retry
+        leases.retire_lost()
     return leases
 
 
@@ -469,11 +473,14 @@ class _LockedTransaction(Generic[L]):
         Each part is confirmed like a transaction of its own. The locks still last until the connection commits.
         """
         part = cast(SessionTransaction, session.get_transaction())
-        if part not in self._joined:
+        if not self.has_joined(session):
             for fences in self.fences:
                 fences.forget_confirmations()
             _listen(self.listeners, session, "before_commit", self._confirm_part)
         self._joined.setdefault(part, set()).update(leases)
+
+    def has_joined(self, session: Session) -> bool:
+        return session.get_transaction() in self._joined
 
     def _confirm_part(self, session: Session) -> None:
         if self._connection.in_nested_transaction() and not session.in_nested_transaction():  # it ends a savepoint

@@ -54,6 +54,7 @@ class TransactionLeases(Generic[L]):
         self._users: dict[L, set[Hashable]] = {}
         self._borrowed: set[L] = set()  # those that the caller releases
         self._committed: set[tuple[L, Hashable]] = set()
+        self._retired: set[L] = set()  # lost, and no longer shared
         self._greenlet: weakref.ref[Any] | None = None  # the last user; None for a thread
         self._depth = 0
         self._holder: _Holder | None = None  # registered weakly
@@ -93,6 +94,10 @@ class TransactionLeases(Generic[L]):
                     "transaction holds; lock the shorter path first"
                 )
         return missing
+
+    def retire_lost(self) -> None:
+        """Let the names of lost leases be acquired again. The transactions that depend on them still cannot commit."""
+        self._retired = {lease for lease in list(self._users) if lease.loss is not None}
 
     def attribute_to(self, task_id: int) -> None:
         """Count the leases as this thread's or greenlet's own, and no longer as its predecessor's."""
@@ -164,7 +169,8 @@ class TransactionLeases(Generic[L]):
         return [
             lease
             for lease in self._users
-            if lease not in self._borrowed or (has_default_names(lease) and not was_released(lease))
+            if lease not in self._retired
+            and (lease not in self._borrowed or (has_default_names(lease) and not was_released(lease)))
         ]
 
     def _find(self, resource: Resource) -> L | None:
