@@ -4,12 +4,15 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from functools import partial
+from textwrap import indent
+from types import SimpleNamespace
 
 import pytest
+from sqlalchemy import text
 
 import lessor
 from lessor.adapters.fences import Fences
-from lessor.fencing import SqlGuard, StaleSnapshot, StaleToken
+from lessor.fencing import GuardBusy, SqlGuard, StaleSnapshot, StaleToken
 
 from ..docs.manual import example
 from ..support import databases
@@ -458,6 +461,18 @@ def test_the_guides_import_repeats_a_batch_after_a_stale_snapshot(site, job, mon
     assert (failures, site.database.balance()) == ([], 2)
 
 
+@DJANGO
+def test_the_guides_import_connects_before_it_locks(site, job, observer):
+    exec(example("# importer.py").text, names := {})
+    names |= {"locked_transaction": partial(names["locked_transaction"], using=job.alias), "connection": job.connection}
+    job.connection.close()
+    observer.acquire(("dataset", 7), ttl=600)
+    names["lessor"] = SimpleNamespace(lock=partial(lessor.lock, timeout=0))
+    with pytest.raises(lessor.AcquireTimeout):
+        names["run_import"](7, pytest.fail)
+    assert job.connection.connection is not None
+
+
 # --- leases of the asyncio client ------------------------------------------------------------------------------------
 
 
@@ -510,3 +525,24 @@ def test_the_guides_asyncio_import_is_finished_by_its_successor(site, observer):
     first, second = sorted(asyncio.run(main()), key=lambda result: result is None)  # either may connect first
     assert isinstance(first, lessor.LeaseLost | StaleToken)
     assert (second, begun) == (None, [1, 2, 2, 3, 4])
+
+
+@on(("postgresql", None, "session+asyncpg"), ("postgresql", "REPEATABLE READ", "session+psycopg_async"))
+def test_the_guides_lock_timeout_ends_a_wait_and_lets_batches_commit(site, observer):
+    beginning = indent(example("SET LOCAL lock_timeout").text, " " * 20).strip()
+    source = example("# bank_import.py").text.replace("await lock_transaction(session, lease)", beginning)
+    engine = stacks.make_engine(site.database, site.stack.partition("+")[2], site.isolation)
+
+    async def fetch(after):
+        return [stacks.Account(id=after + 1, balance=0)] * (after < 3)
+
+    def run(source):
+        exec(source.replace("import models", ""), names := {"models": stacks, "text": text})
+        asyncio.run(names["import_accounts"](engine, fetch))
+
+    with closing(site.database.connect()) as other:
+        other.execute("LOCK TABLE lessor_fencing")
+        with pytest.raises(GuardBusy):
+            run(source.replace("30s", "1ms"))
+    run(source)
+    assert site.database.run("SELECT count(*) FROM account") == [(3,)]

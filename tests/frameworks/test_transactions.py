@@ -32,6 +32,22 @@ for amount in (30, 30, 40):
     reply = pay(RequestFactory().post("/", {"amount": amount}, "application/json", HTTP_IDEMPOTENCY_KEY="k1"), 1)
     print(reply.status_code, reply.content.decode())
 """
+DJANGO_EARN = """
+from django.core.management import call_command
+from django.test import RequestFactory
+from shop.credits import earn
+from shop.models import Account
+
+call_command("migrate", run_syncdb=True, verbosity=0)
+Account.objects.create(pk=1)
+Account.is_authenticated = True
+requests = [RequestFactory().post("/") for _ in range(2)]
+for request in requests:  # both have loaded the user before either has the lock
+    request.user = Account.objects.get()
+for request in requests:
+    earn(request)
+print("credits", Account.objects.get().credits)
+"""
 SQLALCHEMY_RUN = read_program(__file__, "run_sqlalchemy.py")
 
 
@@ -64,6 +80,13 @@ def test_the_django_examples_lose_no_deposit_and_repeat_no_payment(django_site):
     expected = "balance 100\n" + '201 {"balance": "70"}\n' * 2 + "422"
     assert expected in run(site, "python manage.py shell -c 'import run'", {"LESSOR_ENDPOINTS": url})
     assert {event.namespace for event in site.client.events(since=0).events if event.kind == "granted"} == {"shop"}
+
+
+@pytest.mark.slow
+def test_the_django_example_loses_no_update_of_the_current_user(django_site):
+    django_site.write("shop/models.py", DJANGO_MODELS.replace("balance", "credits"))
+    django_site.write("run.py", DJANGO_EARN)
+    assert "credits 2\n" in run(django_site, "python manage.py shell -c 'import run'")
 
 
 def run_victim(site, file_name, command):
