@@ -68,7 +68,7 @@ class ProposerShell(Shell):
         self.links.connect(Role.PROPOSER, Role.ACCEPTOR)
         self.inbox.call_periodically(self.links.maintain_connections)
         self.inbox.add_reader(self.port, self.links.make_reader(self.port, Role.PROPOSER, self.add_guard(self.port)))
-        if self.links.policy.withheld:
+        if self.links.policy.withheld.find(self.links.policy.membership):
             self.inbox.call_periodically(self._probe_own_address)
         self._update_monitors()
 

@@ -32,11 +32,11 @@ class MemberDirectory:
     @property
     def endpoints(self) -> dict[int, str]:
         """Each member's stored endpoint, or its configured one if that may lead to another copy of the cluster."""
-        stored, configured = self._stored, self._configured
-        return {node: configured.get(node, "") if self.is_withheld(node) else stored[node] for node in stored}
+        withheld = self._policy.withheld.find(self.membership)
+        return self._stored | {node: self._configured.get(node, "") for node in withheld}
 
     def is_withheld(self, node: int) -> bool:
-        return node in self._stored and self._policy.withholds(node, self._stored[node])
+        return node in self._policy.withheld.find(self.membership)
 
     def redirect(self, connection: ClientConnection, number: int, leader: int, *, indefinite: bool) -> Redirect:
         """Return the response that sends a client to `leader`, which is 0 if no leader is known."""
@@ -47,7 +47,7 @@ class MemberDirectory:
         version = self._announced.get(connection.identity) or 0
         # A client keeps an epoch's list, so it gets none until all addresses are known to be this cluster's.
         epoch, addresses = self._candidates
-        is_usable = version >= versions.MEMBERSHIP_CHANGES and all(map(self._policy.may_dial, addresses))
+        is_usable = version >= versions.MEMBERSHIP_CHANGES and all(map(self._policy.withheld.may_dial, addresses))
         candidates = (epoch, addresses) if is_usable else (0, ())
         return Redirect(number, leader, self.get_leader_endpoint(leader), indefinite, *candidates)
 

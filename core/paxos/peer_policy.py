@@ -14,7 +14,6 @@ from collections.abc import Mapping
 from typing import Final
 
 from .. import endpoints, limits
-from ..effects import Role
 from ..state.records import StateHeader
 from ..value import value
 from ..wire import versions
@@ -33,7 +32,7 @@ from ..wire.messages import (
     SnapshotChunk,
 )
 from .membership import describe_missing_cluster, resolve_voters
-from .relocation import find_withheld
+from .relocation import WithheldAddresses
 
 ESTABLISHED: Final = INT_MAX
 """The age reported by an established cluster, which never yields to another."""
@@ -121,13 +120,12 @@ class PeerPolicy:
         self._view: tuple[Membership, dict[int, int]] = (Membership(0, (), is_voter=False), {})
         self._ahead: tuple[Origin, ...] = ()  # the last nodes that said hello from a later epoch
         self._routes: tuple[object, object, object, object, dict[int, tuple[str, ...]]] = (None, None, None, None, {})
-        self._withheld: dict[int, str] = {}  # the learner adds to it until the node votes; the proposer removes
-        self._probe: Probe | None = None
+        self.withheld = WithheldAddresses(settings.node, settings.endpoints)
         self.change_members(Membership(0, tuple(sorted(settings.endpoints)), is_voter=not settings.joined))
 
     def load_members(self, stored: Membership) -> None:
         """Adopt the membership that the node has started with."""
-        self._withheld = find_withheld(stored, self.settings.node, self.settings.endpoints)
+        self.withheld.suspect(stored)
         self.change_members(stored)
 
     def update_cluster(self, header: StateHeader) -> None:
@@ -137,7 +135,7 @@ class PeerPolicy:
     def change_members(self, new: Membership) -> None:
         """Adopt the membership in the saved lease state."""
         if self.settings.joined and not (new.is_voter or self._was_voter):
-            self._withheld = self._withheld | find_withheld(new, self.settings.node, self.settings.endpoints)
+            self.withheld.suspect(new)
         self._former_incarnations = {node: self.incarnation_of(node) for node in self.membership.nodes}
         self._view = new, {voter.node: voter.incarnation for voter in resolve_voters(new, {})}
         self._was_voter |= new.is_voter
@@ -192,20 +190,15 @@ class PeerPolicy:
         """If the sender is in a later epoch, record its addresses and return the news for the proposer."""
         if origin.cluster and hello.to_incarnation == self.settings.incarnation != 0:
             self.bind(origin.cluster)  # an initial member may have missed the slot that assigned the identity
-        is_announced = self._withheld.get(origin.node) in origin.addresses
-        if is_announced and self.classify(origin) in (SenderKind.MEMBER, SenderKind.CATCH_UP_SOURCE):
-            self._withheld = {node: address for node, address in self._withheld.items() if node != origin.node}
+        is_withheld = origin.node in self.withheld.find(self.membership)
+        if is_withheld and self.classify(origin) in (SenderKind.MEMBER, SenderKind.CATCH_UP_SOURCE):
+            self.withheld.receive_announcement(origin.node, origin.addresses)
         if not self._is_ahead(origin):
             return None
         if origin not in self._ahead:
             others = [other for other in self._ahead if other.incarnation != origin.incarnation]
             self._ahead = (origin, *others)[: limits.NODES_MAX]
         return LaterEpoch(origin.node, origin.epoch)
-
-    def receive_own_probe(self, probe: Probe) -> None:
-        """Handle a probe with this node's ID, which may also come from a copy of it."""
-        if probe == self._probe:
-            self._withheld = {}
 
     def _is_ahead(self, origin: Origin) -> bool:
         is_peer = origin.node != self.settings.node and origin.cluster == self.bound_cluster != 0
@@ -279,27 +272,11 @@ class PeerPolicy:
     # --- sending -----------------------------------------------------------------------------------------------------
 
     @property
-    def withheld(self) -> dict[int, str]:
-        """The members' stored addresses that may lead to the cluster that this node was copied from."""
-        return {each.node: each.endpoint for each in self.membership.voters if self.withholds(each.node, each.endpoint)}
-
-    def withholds(self, node: int, address: str) -> bool:
-        return self._withheld.get(node) == address
-
-    def may_dial(self, address: str) -> bool:
-        return address not in self._withheld.values() or address in self.settings.endpoints.values()
-
-    def make_own_probe(self, random: float) -> Probe:
-        """Return the message to send to this node's own withheld address. `random` identifies the process."""
-        self._probe = self._probe or Probe(self.settings.node, 1 + int(random * 2**53), int(Role.PROPOSER))
-        return self._probe
-
-    @property
     def addresses(self) -> tuple[str, ...]:
         """This node's configured and stored addresses, which it announces in its hellos."""
-        node = self.settings.node
-        stored = [voter.endpoint for voter in self.membership.voters if voter.node == node and self.membership.is_voter]
-        stored = [address for address in stored if address != self._withheld.get(node)]
+        node, membership = self.settings.node, self.membership
+        has_stored = membership.is_voter and node not in self.withheld.find(membership)
+        stored = [voter.endpoint for voter in membership.voters if voter.node == node and has_stored]
         return tuple(filter(endpoints.is_valid, dict.fromkeys((self.settings.endpoints[node], *stored))))
 
     @property
@@ -309,16 +286,16 @@ class PeerPolicy:
         A node in a later epoch is also tried at the addresses that it has announced, until this node has caught up. The
         same dict is returned until the addresses change.
         """
-        membership, planned, ahead, withheld = self.membership, self._planned, self._ahead, self._withheld
-        cached_membership, cached_plan, cached_ahead, cached_withheld, routes = self._routes
+        membership, planned, ahead, trusted = self.membership, self._planned, self._ahead, self.withheld.trusted
+        cached_membership, cached_plan, cached_ahead, cached_trusted, routes = self._routes
         if (
             cached_membership is not membership
             or cached_plan is not planned
             or cached_ahead is not ahead
-            or cached_withheld is not withheld
+            or cached_trusted is not trusted
         ):
             routes = self._find_routes(membership, planned, ahead)
-            self._routes = membership, planned, ahead, withheld, routes
+            self._routes = membership, planned, ahead, trusted, routes
         return routes
 
     def _find_routes(
@@ -338,7 +315,11 @@ class PeerPolicy:
         # An earlier release may have stored an invalid address.
         return {
             node: tuple(
-                [each for each in addresses if each != own and endpoints.is_valid(each) and self.may_dial(each)]
+                [
+                    each
+                    for each in addresses
+                    if each != own and endpoints.is_valid(each) and self.withheld.may_dial(each)
+                ]
             )
             for node, addresses in candidates.items()
         }

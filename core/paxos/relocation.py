@@ -13,21 +13,60 @@ withheld addresses in its first change of members. If some were left, a node tha
 them, and the originals would even adopt the copies' log, as it is in a later epoch.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from ..effects import Role
 from ..wire.entries import Members
-from ..wire.messages import Membership
+from ..wire.messages import Membership, Probe
 
 
-def find_withheld(membership: Membership, node: int, configured: Mapping[int, str]) -> dict[int, str]:
-    """Return the addresses to withhold, by member, given a membership that the node has started with or is joining."""
-    stored = {voter.node: voter.endpoint for voter in membership.voters if voter.endpoint}
-    if not configured[node] or any(configured.get(member) == address for member, address in stored.items()):
-        return {}
-    if not membership.is_voter:  # an address under its ID is its predecessor's
-        return {member: address for member, address in stored.items() if member != node}
-    return stored if node in stored else {}
+class WithheldAddresses:
+    """The stored addresses that one node withholds, as pairs of a member and its address.
+
+    All roles read this, so each attribute has one writer and is replaced atomically.
+    """
+
+    def __init__(self, node: int, configured: Mapping[int, str]) -> None:
+        self._node = node
+        self._configured = configured
+        self._suspect: frozenset[tuple[int, str]] = frozenset()  # written by the learner
+        self.trusted: frozenset[tuple[int, str]] = frozenset()  # written by the proposer, as is the probe
+        self._probe: Probe | None = None
+
+    def suspect(self, membership: Membership) -> None:
+        """Examine a membership that the node has started with or is joining, before any role uses it."""
+        stored = {voter.node: voter.endpoint for voter in membership.voters if voter.endpoint}
+        if not self._configured[self._node] or stored.items() & self._configured.items():
+            return
+        if not membership.is_voter:
+            stored.pop(self._node, None)  # an address under its ID is its predecessor's
+        elif self._node not in stored:
+            return
+        self._suspect = self._suspect.union(stored.items())
+
+    def find(self, membership: Membership) -> dict[int, str]:
+        """Return the withheld addresses of these members."""
+        withheld = self._suspect - self.trusted
+        return {each.node: each.endpoint for each in membership.voters if (each.node, each.endpoint) in withheld}
+
+    def may_dial(self, address: str) -> bool:
+        return address in self._configured.values() or all(address != each for _, each in self._suspect - self.trusted)
+
+    def receive_announcement(self, node: int, addresses: Sequence[str]) -> None:
+        """Handle the addresses in a member's hello."""
+        if announced := (self._suspect - self.trusted) & {(node, address) for address in addresses}:
+            self.trusted |= announced
+
+    def make_own_probe(self, random: float) -> Probe:
+        """Return the message to send to this node's own withheld address. `random` identifies the process."""
+        self._probe = self._probe or Probe(self._node, 1 + int(random * 2**53), int(Role.PROPOSER))
+        return self._probe
+
+    def receive_own_probe(self, probe: Probe) -> None:
+        """Handle a probe with this node's ID, which may also come from a copy of it."""
+        if probe == self._probe:
+            self.trusted = self._suspect
 
 
 def replace_withheld(members: Members, withheld: Mapping[int, str], configured: Mapping[int, str]) -> Members:

@@ -36,7 +36,10 @@ def test_updating_one_address_does_not_expose_the_others():
     policy.plan(Members(2, membership(OLD | {1: NEW[1]}).voters))
     assert policy.routes == {2: (NEW[2],), 3: (NEW[3],)}
     policy.change_members(membership(OLD | {1: NEW[1]}, 2))
-    assert (policy.routes, policy.withheld) == ({2: (NEW[2],), 3: (NEW[3],)}, {2: OLD[2], 3: OLD[3]})
+    assert (policy.routes, policy.withheld.find(policy.membership)) == (
+        {2: (NEW[2],), 3: (NEW[3],)},
+        {2: OLD[2], 3: OLD[3]},
+    )
 
 
 @pytest.mark.parametrize("configured", [NEW | {1: OLD[1]}, NEW | {3: OLD[3]}, {1: ""}])
@@ -46,12 +49,16 @@ def test_other_nodes_dial_the_stored_addresses(configured):
 
 def test_only_its_own_probe_shows_that_a_node_has_not_moved():
     policy = start(NEW)
-    probe = policy.make_own_probe(0.5)
-    policy.receive_own_probe(start(NEW).make_own_probe(0.25))
+    probe = policy.withheld.make_own_probe(0.5)
+    policy.withheld.receive_own_probe(start(NEW).withheld.make_own_probe(0.25))
     assert policy.routes[2] == (NEW[2],)
-    assert policy.make_own_probe(0.75) == probe
-    policy.receive_own_probe(probe)
-    assert (policy.routes[2], policy.addresses, policy.withheld) == ((OLD[2], NEW[2]), (NEW[1], OLD[1]), {})
+    assert policy.withheld.make_own_probe(0.75) == probe
+    policy.withheld.receive_own_probe(probe)
+    assert (policy.routes[2], policy.addresses, policy.withheld.find(policy.membership)) == (
+        (OLD[2], NEW[2]),
+        (NEW[1], OLD[1]),
+        {},
+    )
 
 
 def test_a_member_that_announces_its_stored_address_is_dialed_there():
@@ -75,4 +82,4 @@ def test_a_joining_node_with_other_names_for_the_members_dials_the_addresses_tha
     policy.cluster = CLUSTER
     policy.change_members(replace(membership(OLD), is_voter=False))
     policy.receive_hello(Origin(2, 22, CLUSTER, joined=True, epoch=1, addresses=(OLD[2],)), PeerHello("test", 1))
-    assert (policy.may_dial(OLD[2]), policy.may_dial(OLD[3])) == (True, False)
+    assert (policy.withheld.may_dial(OLD[2]), policy.withheld.may_dial(OLD[3])) == (True, False)
