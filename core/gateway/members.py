@@ -47,7 +47,9 @@ class MemberDirectory:
         version = self._announced.get(connection.identity) or 0
         # A client keeps an epoch's list, so it gets none until all addresses are known to be this cluster's.
         epoch, addresses = self._candidates
-        is_usable = version >= versions.MEMBERSHIP_CHANGES and all(map(self._policy.withheld.may_dial, addresses))
+        is_usable = version >= versions.MEMBERSHIP_CHANGES and all(
+            self._policy.withheld.may_dial(address, self.membership) for address in addresses
+        )
         candidates = (epoch, addresses) if is_usable else (0, ())
         return Redirect(number, leader, self.get_leader_endpoint(leader), indefinite, *candidates)
 

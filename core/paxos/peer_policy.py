@@ -136,6 +136,7 @@ class PeerPolicy:
         """Adopt the membership in the saved lease state."""
         if self.settings.joined and not (new.is_voter or self._was_voter):
             self.withheld.suspect(new)
+        self.withheld.retire_replaced(new)
         self._former_incarnations = {node: self.incarnation_of(node) for node in self.membership.nodes}
         self._view = new, {voter.node: voter.incarnation for voter in resolve_voters(new, {})}
         self._was_voter |= new.is_voter
@@ -192,7 +193,7 @@ class PeerPolicy:
             self.bind(origin.cluster)  # an initial member may have missed the slot that assigned the identity
         is_withheld = origin.node in self.withheld.find(self.membership)
         if is_withheld and self.classify(origin) in (SenderKind.MEMBER, SenderKind.CATCH_UP_SOURCE):
-            self.withheld.receive_announcement(origin.node, origin.addresses)
+            self.withheld.receive_announcement(origin.node, origin.addresses, self.membership)
         if not self._is_ahead(origin):
             return None
         if origin not in self._ahead:
@@ -312,17 +313,11 @@ class PeerPolicy:
                 candidates.setdefault(node, {})[endpoint] = None
         candidates.pop(self.settings.node, None)
         own = self.settings.endpoints[self.settings.node]
-        # An earlier release may have stored an invalid address.
-        return {
-            node: tuple(
-                [
-                    each
-                    for each in addresses
-                    if each != own and endpoints.is_valid(each) and self.withheld.may_dial(each)
-                ]
-            )
-            for node, addresses in candidates.items()
-        }
+
+        def is_usable(address: str) -> bool:  # an earlier release may have stored an invalid address
+            return address != own and endpoints.is_valid(address) and self.withheld.may_dial(address, membership)
+
+        return {node: tuple(filter(is_usable, addresses)) for node, addresses in candidates.items()}
 
     def describe_missing_options(self) -> str:
         """Return a warning if this node runs without `--cluster`, although it is not a single server."""

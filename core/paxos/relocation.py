@@ -10,13 +10,15 @@ it knows that they lead to its own cluster:
 
 A node that joins the copies withholds the addresses that it finds in their log in the same way. The leader replaces all
 withheld addresses in its first change of members. If some were left, a node that restarted would no longer withhold
-them, and the originals would even adopt the copies' log, as it is in a later epoch.
+them, and the originals would even adopt the copies' log, as it is in a later epoch. Once replaced, an address is like
+any other: it is dialed only if an operator gives it to a member again.
 """
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from ..effects import Role
+from ..wire.codec import INT_MAX
 from ..wire.entries import Members
 from ..wire.messages import Membership, Probe
 
@@ -30,7 +32,8 @@ class WithheldAddresses:
     def __init__(self, node: int, configured: Mapping[int, str]) -> None:
         self._node = node
         self._configured = configured
-        self._suspect: frozenset[tuple[int, str]] = frozenset()  # written by the learner
+        # The learner writes this. A pair stays, with the epoch that replaced it, for roles that are still behind.
+        self._suspect_until: dict[tuple[int, str], int] = {}
         self.trusted: frozenset[tuple[int, str]] = frozenset()  # written by the proposer, as is the probe
         self._probe: Probe | None = None
 
@@ -43,20 +46,34 @@ class WithheldAddresses:
             stored.pop(self._node, None)  # an address under its ID is its predecessor's
         elif self._node not in stored:
             return
-        self._suspect = self._suspect.union(stored.items())
+        self._suspect_until = self._suspect_until | dict.fromkeys(stored.items(), INT_MAX)
+
+    def retire_replaced(self, membership: Membership) -> None:
+        """Stop withholding the addresses that a new membership no longer has, from its epoch on."""
+        stored = {(voter.node, voter.endpoint) for voter in membership.voters}
+        self._suspect_until = {
+            pair: until if pair in stored else min(until, membership.epoch)
+            for pair, until in self._suspect_until.items()
+        }
 
     def find(self, membership: Membership) -> dict[int, str]:
         """Return the withheld addresses of these members."""
-        withheld = self._suspect - self.trusted
-        return {each.node: each.endpoint for each in membership.voters if (each.node, each.endpoint) in withheld}
+        return {
+            node: address for node, address in self._find_suspect(membership) if (node, address) not in self.trusted
+        }
 
-    def may_dial(self, address: str) -> bool:
-        return address in self._configured.values() or all(address != each for _, each in self._suspect - self.trusted)
+    def _find_suspect(self, membership: Membership) -> list[tuple[int, str]]:
+        stored = [(voter.node, voter.endpoint) for voter in membership.voters]
+        return [pair for pair in stored if membership.epoch < self._suspect_until.get(pair, 0)]
 
-    def receive_announcement(self, node: int, addresses: Sequence[str]) -> None:
+    def may_dial(self, address: str, membership: Membership) -> bool:
+        return address in self._configured.values() or address not in self.find(membership).values()
+
+    def receive_announcement(self, node: int, addresses: Sequence[str], membership: Membership) -> None:
         """Handle the addresses in a member's hello."""
-        if announced := (self._suspect - self.trusted) & {(node, address) for address in addresses}:
-            self.trusted |= announced
+        address = self.find(membership).get(node)
+        if address is not None and address in addresses:
+            self.trusted |= {(node, address)}
 
     def make_own_probe(self, random: float) -> Probe:
         """Return the message to send to this node's own withheld address. `random` identifies the process."""
@@ -66,7 +83,7 @@ class WithheldAddresses:
     def receive_own_probe(self, probe: Probe) -> None:
         """Handle a probe with this node's ID, which may also come from a copy of it."""
         if probe == self._probe:
-            self.trusted = self._suspect
+            self.trusted = frozenset(self._suspect_until)
 
 
 def replace_withheld(members: Members, withheld: Mapping[int, str], configured: Mapping[int, str]) -> Members:

@@ -7,7 +7,8 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.ops.status import query_status
+from lessor.client.ops.status import change_member, query_status
+from lessor.core.wire.requests import ChangeKind, ChangeMember
 
 from ..support.waiting import until
 from . import test_advice
@@ -56,12 +57,21 @@ def test_copies_of_all_members_form_a_cluster_of_their_own_and_can_change_its_me
         assert set(client._connection.protocol.endpoints) <= set(moved.values())
     check_addresses(moved)
     options = ("--endpoints", moved[3], "--request-timeout", "60")
-    assert "already stored" in run("member", "update", "2", site.addresses[2], *options).err
+    request = ChangeMember(1, ChangeKind.UPDATE, 2, site.addresses[2], 0, epoch)
+    until(
+        lambda: any("already stored" in change_member(each, request, 60).response.refusal for each in moved.values()),
+        "the leader to refuse the original's address",
+    )
     if change == "add":
         site._stack.enter_context(Node(NodeConfig(4, spare, site.root / "4", joins=True))).start()
     node = 4 if change == "add" else 1
     result = run("member", change, str(node), spare[node], *options)
     assert (result.code, "nothing to do" in result.err) == (exit_codes.OK, False), result.err
+    for cluster in (moved[3], site.endpoints):
+        with lessor.connect(cluster) as client, client.lock("has a leader", timeout=60):
+            pass
+    undo = ("member", "update", "2", site.addresses[2], "--endpoints", moved[3], "--request-timeout", "0.5")
+    until(lambda: "another copy of this cluster" in run(*undo).err, "the original to be recognized")
     copies[2].stop()
     boot_copy(site, 2, moved)
     with lessor.connect(moved[2]) as client:
@@ -74,6 +84,30 @@ def test_copies_of_all_members_form_a_cluster_of_their_own_and_can_change_its_me
     assert [site.query(node).epoch for node in moved] == [epoch] * 3
     with lessor.connect(site.endpoints) as client:
         assert not client.describe("drill")
+
+
+@pytest.mark.parametrize("change", ["update", "replace", "add"])
+def test_a_former_address_can_be_used_again_after_a_move(site, run, change):
+    moved = free_endpoints(3)
+
+    def start(node, addresses, directory):
+        config = NodeConfig(node, addresses, site.root / directory, joins=True)
+        site.nodes[node] = site._stack.enter_context(Node(config)).start()
+
+    for node in moved:
+        site.nodes[node].stop()
+    for node in moved:
+        start(node, moved, str(node))
+    options = ("--endpoints", ",".join(moved.values()), "--request-timeout", "60")
+    assert run("member", "update", "1", moved[1], *options).code == exit_codes.OK
+    leader = until(lambda: query_status(list(moved.values()), 60).leader, "a leader")
+    node, former = 4 if change == "add" else leader % 3 + 1, site.addresses[leader % 3 + 1]
+    if change != "add":
+        site.nodes[node].stop()
+    start(node, moved | {node: former}, str(node) if change == "update" else "new")
+    result = run("member", change, str(node), former, *options, "--json")
+    assert result.code == exit_codes.OK, result.err
+    assert result.json["members"][str(node)] == former
 
 
 def test_stale_options_for_every_member_keep_working(site):

@@ -82,4 +82,22 @@ def test_a_joining_node_with_other_names_for_the_members_dials_the_addresses_tha
     policy.cluster = CLUSTER
     policy.change_members(replace(membership(OLD), is_voter=False))
     policy.receive_hello(Origin(2, 22, CLUSTER, joined=True, epoch=1, addresses=(OLD[2],)), PeerHello("test", 1))
-    assert (policy.withheld.may_dial(OLD[2]), policy.withheld.may_dial(OLD[3])) == (True, False)
+    assert policy.routes == {2: (OLD[2], NEW[2]), 3: (NEW[3],)}
+
+
+@pytest.mark.parametrize("node", [2, 3, 4])
+def test_a_former_address_can_be_used_again_after_a_move(node):
+    policy, reused = start(NEW), membership(NEW | {node: OLD[2]}, 3)
+    policy.change_members(membership(NEW, 2))
+    assert policy.routes == {2: (NEW[2],), 3: (NEW[3],)}
+    policy.plan(Members(3, reused.voters))
+    assert OLD[2] in policy.routes[node]
+    policy.change_members(reused)
+    assert (OLD[2] in policy.routes[node], policy.withheld.find(reused)) == (True, {})
+
+
+def test_a_role_that_has_not_seen_the_move_still_withholds_the_former_addresses():
+    policy = start(NEW)
+    policy.change_members(membership(NEW, 2))
+    policy.change_members(membership(NEW | {2: OLD[2]}, 3))
+    assert policy.withheld.find(membership(OLD)) == OLD
