@@ -96,6 +96,15 @@ def is_valid(endpoint: str) -> bool:
     return True
 
 
+def is_wildcard(endpoint: str) -> bool:
+    """Return whether an endpoint's host stands for all interfaces, and so names no machine.
+
+    >>> [is_wildcard(f"tcp://{host}:7411") for host in ("0.0.0.0", "[::]", "[::1]", "10.0.0.0", "h0")]
+    [True, True, False, False, False]
+    """
+    return is_valid(endpoint) and not parse(endpoint)[0].strip("[]0.:")
+
+
 def split_url(text: str, warn: Callable[[str], object] = lambda _: None) -> tuple[str, str | None]:
     """Split a `lessor://` URL into its endpoints and its namespace, if any. Other text has no namespace.
 

@@ -115,9 +115,12 @@ class OperatorService:
         """Start or continue a change. Return why it is refused and what it is waiting for; either may be empty."""
         if leader != self._node:
             return f"node {self._node} is not the leader", ""
-        key_missing = request.node in self._status.update.keyless_nodes
+        update = self._status.update
+        key_missing = request.node in update.keyless_nodes
         try:
-            return "", self._coordinator.request(request, connection, key_missing=key_missing)
+            return "", self._coordinator.request(
+                request, connection, key_missing=key_missing, heard=update.recent_peers
+            )
         except BadRequest as error:
             return str(error), ""
 

@@ -9,18 +9,20 @@ it knows that they lead to its own cluster:
 - A member's does, if that member announces it. A node never announces an address that it withholds.
 
 A node that joins the copies withholds the addresses that it finds in their log in the same way. The leader replaces all
-withheld addresses in its first change of members. If some were left, a node that restarted would no longer withhold
-them, and the originals would even adopt the copies' log, as it is in a later epoch. Once replaced, an address is like
-any other: it is dialed only if an operator gives it to a member again.
+withheld addresses in its first change of members, or refuses the change. If some were left, a node that restarted would
+no longer withhold them, and the originals would even adopt the copies' log, as it is in a later epoch. Once replaced,
+an address is like any other: it is dialed only if an operator gives it to a member again.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 
+from .. import endpoints
 from ..effects import Role
+from ..errors import BadRequest
 from ..wire.codec import INT_MAX
 from ..wire.entries import Members
 from ..wire.messages import Membership, Probe
+from ..wire.requests import ChangeMember
 
 
 class WithheldAddresses:
@@ -86,12 +88,40 @@ class WithheldAddresses:
             self.trusted = frozenset(self._suspect_until)
 
 
-def replace_withheld(members: Members, withheld: Mapping[int, str], configured: Mapping[int, str]) -> Members:
-    """Return planned members with the addresses from `--cluster` instead of the withheld ones."""
-    voters = [
-        replace(voter, endpoint=configured.get(voter.node, voter.endpoint))
-        if withheld.get(voter.node) == voter.endpoint
-        else voter
-        for voter in members.voters
-    ]
-    return replace(members, voters=tuple(voters))
+def check_not_withheld(
+    request: ChangeMember, withheld: Mapping[int, str], configured: Mapping[int, str], leader: int
+) -> None:
+    """Raise `BadRequest` if a change asks for an address that the leader must not dial."""
+    address = request.endpoint.strip()
+    for node, stored in withheld.items():
+        if address == stored and (node == request.node or address not in configured.values()):
+            raise BadRequest(
+                f"{address} is already stored for node {node}, but node {leader} avoids it, because its --cluster "
+                "differs for every member; correct --cluster, or first store the addresses from there with `lessor "
+                "member update`"
+            )
+
+
+def find_replacements(
+    members: Members, withheld: Mapping[int, str], configured: Mapping[int, str], leader: int
+) -> dict[int, str]:
+    """Return the address from `--cluster` for each planned member that still has a withheld one.
+
+    Raises `BadRequest` unless there is one for all of them.
+    """
+    nodes = [voter.node for voter in members.voters if withheld.get(voter.node) == voter.endpoint]
+    for node in nodes:
+        if node not in configured:
+            raise BadRequest(describe_bad_replacement("it is not listed there", node, withheld[node], leader))
+        if endpoints.is_wildcard(configured[node]):  # probes would pass if all nodes share a machine
+            problem = f"{configured[node]} is an address to listen on, which belongs in --bind"
+            raise BadRequest(describe_bad_replacement(problem, node, withheld[node], leader))
+    return {node: configured[node] for node in nodes}
+
+
+def describe_bad_replacement(problem: str, node: int, stored: str, leader: int, alternative: str = "") -> str:
+    return (
+        f"the --cluster of node {leader}, the leader, differs for every member, so this change would also replace "
+        f"{stored} with the address that it gives for node {node}, but {problem}; {alternative}correct that "
+        f"--cluster and restart node {leader}"
+    )
