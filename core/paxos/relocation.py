@@ -8,6 +8,11 @@ it knows that they lead to its own cluster:
 - All of them do, if a probe to its own stored address arrives at this very process.
 - A member's does, if that member announces it. A node never announces an address that it withholds.
 
+Behind NAT, the probe may never arrive. A node therefore also stops withholding once a majority of the members, not
+counting itself, or else its only peer, have announced their stored addresses. Each of those already dials all stored
+addresses, so if they are copies, the original has no majority left to protect. One announcement is not enough: a single
+copy that dials the originals costs them only one member, and must not make the other copies follow it.
+
 A node that joins the copies withholds the addresses that it finds in their log in the same way. The leader replaces all
 withheld addresses in its first change of members, or refuses the change. If some were left, a node that restarted would
 no longer withhold them, and the originals would even adopt the copies' log, as it is in a later epoch. Once replaced,
@@ -17,6 +22,7 @@ an address is like any other: it is dialed only if an operator gives it to a mem
 from collections.abc import Mapping, Sequence
 
 from .. import endpoints
+from ..ballot import quorum
 from ..effects import Role
 from ..errors import BadRequest
 from ..wire.codec import INT_MAX
@@ -73,9 +79,14 @@ class WithheldAddresses:
 
     def receive_announcement(self, node: int, addresses: Sequence[str], membership: Membership) -> None:
         """Handle the addresses in a member's hello."""
-        address = self.find(membership).get(node)
-        if address is not None and address in addresses:
-            self.trusted |= {(node, address)}
+        withheld = self.find(membership)
+        if node not in withheld or withheld[node] not in addresses:
+            return
+        trusted = self.trusted | {(node, withheld[node])}
+        others = [(voter.node, voter.endpoint) for voter in membership.voters if voter.node != self._node]
+        if len(trusted.intersection(others)) >= min(quorum(len(membership.voters)), len(others)):
+            trusted = trusted.union(withheld.items())
+        self.trusted = trusted
 
     def make_own_probe(self, random: float) -> Probe:
         """Return the message to send to this node's own withheld address. `random` identifies the process."""

@@ -1,6 +1,7 @@
 """A node whose --cluster differs for every member stays away from the stored addresses until it can trust them."""
 
 from dataclasses import replace
+from itertools import permutations
 
 import pytest
 
@@ -101,3 +102,56 @@ def test_a_role_that_has_not_seen_the_move_still_withholds_the_former_addresses(
     policy.change_members(membership(NEW, 2))
     policy.change_members(membership(NEW | {2: OLD[2]}, 3))
     assert policy.withheld.find(membership(OLD)) == OLD
+
+
+class Nodes:
+    """Members that have stored the old addresses, and whose options give the new ones."""
+
+    def __init__(self, size, working):
+        self.stored, self.options = (
+            {node: f"tcp://{host}{node}:1" for node in range(1, size + 1)} for host in ("old", "new")
+        )
+        self.working = self.stored if working == "stored" else self.options
+        self.running = {}
+
+    def start(self, node, *, withholds=True):
+        """A node of 0.10.0 withholds nothing."""
+        members = Members(1, tuple(Voter(each, address, 11 * each, 1) for each, address in self.stored.items()))
+        policy = self.running[node] = PeerPolicy(NodeSettings(node, "test", "0", self.options, incarnation=11 * node))
+        policy.cluster = CLUSTER
+        adopt = policy.load_members if withholds else policy.change_members
+        adopt(resolve_membership(members, (), node, 11 * node, joined=False))
+
+    def greet(self):
+        """Exchange hellos, and return who reaches whom. No node reaches itself, as behind NAT."""
+        for _ in self.running:
+            links = [link for link in permutations(self.running, 2) if self.dials(*link, self.working)]
+            for node, peer in links:
+                origin = Origin(node, 11 * node, CLUSTER, epoch=1, addresses=self.running[node].addresses)
+                self.running[peer].receive_hello(origin, PeerHello("test", peer))
+        return links
+
+    def dials(self, node, peer, addresses):
+        return addresses[peer] in self.running[node].routes[peer]
+
+
+@pytest.mark.parametrize(("size", "running"), [(2, 2), (3, 3), (4, 4), (5, 5), (5, 4)])
+def test_a_cluster_with_stale_options_behind_nat_survives_a_rolling_upgrade_and_a_rolling_restart(size, running):
+    nodes, order = Nodes(size, "stored"), range(1, running + 1)
+    for node in order:
+        nodes.start(node, withholds=False)
+    for node in (*order, *order):
+        nodes.start(node)
+        assert nodes.greet() == list(permutations(order, 2))
+
+
+@pytest.mark.parametrize(("size", "careless"), [(3, 0), (3, 1), (4, 2), (5, 1), (5, 2)])
+def test_a_minority_of_copies_that_dial_the_originals_does_not_make_the_others_follow(size, careless):
+    """Such a copy runs 0.10.0, or resolves its old name to itself. It costs the original one member, not a majority."""
+    nodes = Nodes(size, "options")
+    for node in nodes.stored:
+        nodes.start(node, withholds=node > careless)
+    nodes.greet()
+    for node in range(careless + 1, size + 1):
+        assert nodes.running[node].addresses == (nodes.options[node],)
+        assert not any(nodes.dials(node, peer, nodes.stored) for peer in range(careless + 1, size + 1) if peer != node)
