@@ -13,9 +13,10 @@ from .. import limits
 from ..ballot import quorum
 from ..effects import Role
 from ..paxos.copy_progress import CopyProgress
-from ..paxos.membership import describe_missing_cluster, format_nodes
+from ..paxos.membership import format_nodes
 from ..value import value
 from ..wire.requests import Condition, StatusResponse
+from .addresses import diagnose_addresses, explain_by_addresses, is_cut_off_report
 from .capacity import diagnose_capacity
 from .conditions import ConditionKind, find_condition, sort_by_severity
 from .divergence import diagnose_divergence
@@ -121,11 +122,14 @@ def diagnose_node(status: StatusResponse, observations: Observations) -> tuple[C
         conditions.append(_diagnose_non_voter(status, observations))
     else:
         hung, size = [node] if vitals.unresponsive else [], len(status.members) or 1
-        availability = _check_availability([status], hung, size=size, long_outage=vitals.long_outage)
+        addresses = list(diagnose_addresses(status, dict(observations.configured), dict(observations.withheld)))
+        availability = explain_by_addresses(
+            _check_availability([status], hung, size=size, long_outage=vitals.long_outage), addresses
+        )
         conditions += _explain_by_duplicates(availability, diagnose_duplicates(observations.duplicates))
         conditions += _check_progress(status, observations)
         conditions += _check_quotas(node, observations.reached_quotas)
-        conditions += _check_configuration(status, observations)
+        conditions += [*_check_incarnation(status, observations), *addresses]
     return sort_by_severity(conditions)
 
 
@@ -223,8 +227,8 @@ def _explain_late_expiry(node: int, observations: Observations) -> str:
     return ""
 
 
-def _check_configuration(status: StatusResponse, observations: Observations) -> Iterator[Condition]:
-    node, configured = status.node, dict(observations.configured)
+def _check_incarnation(status: StatusResponse, observations: Observations) -> Iterator[Condition]:
+    node = status.node
     if observations.mismatch_reported_by:
         remedy = "two clusters use its address: stop the nodes of the obsolete one, or correct their --cluster"
         if status.leader != node:  # a replaced node cannot lead, but hears the leader at its successor's address
@@ -237,21 +241,6 @@ def _check_configuration(status: StatusResponse, observations: Observations) -> 
             )
         cause = f"node {observations.mismatch_reported_by} has a different data directory on record for node {node}"
         yield ConditionKind.INCARNATION_MISMATCH.create(node, cause, remedy)
-    if configured.get(node) == "" and len(status.members) > 1:
-        yield ConditionKind.ADDRESS_MISMATCH.create(node, *describe_missing_cluster(node, status.members))
-    withheld = dict(observations.withheld)
-    for member in status.members:
-        stored, address = withheld.get(member.node, member.endpoint), configured.get(member.node) or member.endpoint
-        if address == stored:
-            continue
-        cause = f"the cluster has stored {stored} for node {member.node}, but node {node}'s --cluster "
-        cause += f"says {address}" if address else "does not list it"
-        if member.node in withheld:
-            cause += f"; node {node} avoids the stored address, in case it is a copy of a machine that is still in use"
-            cause += ", whose locks it would grant a second time"
-        remedy = "correct --cluster"
-        remedy += f", or run `lessor member update {member.node} {address}` if the node listens there" * bool(address)
-        yield ConditionKind.ADDRESS_MISMATCH.create(node, cause, remedy)
 
 
 # --- several nodes ---------------------------------------------------------------------------------------------------
@@ -291,9 +280,8 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
             long_outage = any(RECOVERY_HINT in condition.remedy for condition in reported)
             duplicates = merge_duplicates(members, size)
             hung += [status.node for status in members if any(each.node == status.node for each in duplicates)]
-            availability = _explain_by_duplicates(
-                _check_availability(members, hung, unreachable, waiting, size=size, long_outage=long_outage), duplicates
-            )
+            symptoms = _check_availability(members, hung, unreachable, waiting, size=size, long_outage=long_outage)
+            availability = _explain_by_duplicates(explain_by_addresses(symptoms, reported), duplicates)
             if find_condition(availability, ConditionKind.NO_MAJORITY):
                 conditions = [_without_admission_advice(condition) for condition in conditions]
             # Omit a down member whose replacement awaits admission: the replacement's condition says what to do.
@@ -416,6 +404,7 @@ def _collect_reported(statuses: Sequence[StatusResponse], members: Sequence[Stat
         # Older releases report neither conditions nor an incarnation.
         for condition in (status.conditions if status.incarnation else diagnose_capacity(status))
         if condition.name not in _RECOMPUTED_KINDS and (condition.node or status is most_advanced)
+        if not is_cut_off_report(condition)  # it becomes part of the outage, if there is one
     ]
 
 

@@ -25,6 +25,7 @@ from lessor.core.wire.requests import Condition, Counter, MemberStatus, StatusRe
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.ports import ReservedPorts
 
+from ..core.diagnostics.test_addresses import CURE, withholding
 from ..support.nodes import running_node
 from ..support.platforms import require_linux
 from ..support.waiting import until
@@ -102,6 +103,29 @@ def test_an_address_that_only_a_removed_node_lists_is_not_reported() -> None:
     healthy = probe(status(1), status(2), status(3))
     former = failed("tcp://h5:7411", UNREACHABLE_ERROR)
     assert not problems(dataclasses.replace(healthy, nodes=(*healthy.nodes, former)))
+
+
+@pytest.mark.parametrize("order", [(2, 3, 1), (2, 1, 3)])
+def test_nodes_on_each_others_addresses_are_named(order: tuple[int, ...]) -> None:
+    findings = problems(probe(*[status(node, unseen=[1 if node == 2 else 2], leader=0) for node in order]))
+    for owner, node in enumerate(order, 1):
+        assert (f"node {node} responds at {ENDPOINTS[owner]}, the address of node {owner}" in findings[0].text) == (
+            node != owner
+        )
+    assert "--cluster-name" not in str(findings)
+
+
+def test_addresses_that_lead_elsewhere_only_from_here_are_no_fault() -> None:
+    assert not problems(probe(status(2), status(1), status(3)))
+
+
+def test_withheld_addresses_come_before_their_symptoms() -> None:
+    nodes = [NodeStatus(f"tcp://stored{node}:1", withholding(node)) for node in (1, 2)]
+    result = ProbeResult(tuple(node.endpoint for node in nodes), (*nodes, failed("tcp://h3:1", UNREACHABLE_ERROR)))
+    first, *others = problems(result)
+    assert CURE in first.remedy
+    assert "--cluster-name" not in str(others)
+    assert CURE in explain_unhealthy(ClusterStatus(result.nodes))
 
 
 def test_a_healthy_cluster_has_a_good_line_for_each_check() -> None:

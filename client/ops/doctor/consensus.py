@@ -7,6 +7,7 @@ from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_
 from ....core.endpoints import parse
 from ....core.wire.requests import MemberStatus
 from ..formatting import format_duration
+from .addresses import check_misplaced_nodes, is_cut_off
 from .model import GOOD, Finding, ProbedCluster, format_nodes
 
 SETTLED_US: Final = 10_000_000
@@ -26,6 +27,10 @@ def check_leader(cluster: ProbedCluster) -> list[Finding]:
 
 
 def check_peers(cluster: ProbedCluster) -> list[Finding]:
+    if check_misplaced_nodes(cluster) or (
+        is_cut_off(cluster) and not any(each.leader for each in cluster.statuses.values())
+    ):
+        return []  # the cause is reported, and advice on ports or options would mislead
     settled = {node_id for node_id, status in cluster.statuses.items() if status.counter("uptime_us") >= SETTLED_US}
     findings = []
     for node_id, status in cluster.statuses.items():

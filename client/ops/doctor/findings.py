@@ -5,7 +5,7 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind
-from . import connectivity, consensus, hosts, names, quotas
+from . import addresses, connectivity, consensus, hosts, names, quotas
 from .model import LEVELS, Finding, ProbedCluster, ProbeResult
 
 _KINDS_BY_CHECK: Final = {
@@ -63,6 +63,7 @@ def check_conditions(cluster: ProbedCluster) -> list[Finding]:
 
 
 CHECKS: Final[tuple[Callable[[ProbedCluster], list[Finding]], ...]] = (
+    addresses.check_misplaced_nodes,
     connectivity.check_endpoints,
     connectivity.check_listening,
     connectivity.check_identity,
@@ -86,6 +87,8 @@ def run_checks(probe: ProbeResult) -> list[Finding]:
     """Run every check and return the findings, most severe first."""
     cluster = ProbedCluster(probe)
     results = [finding for check in CHECKS for finding in check(cluster)]
+    if addresses.is_cut_off(cluster):  # the outage then names the cause of the unreachable endpoints, too
+        results.sort(key=lambda finding: finding.condition not in (ConditionKind.NO_MAJORITY, ConditionKind.NO_LEADER))
     return sorted(results, key=lambda finding: LEVELS.index(finding.level))
 
 
