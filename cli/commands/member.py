@@ -32,7 +32,8 @@ including that node, can reach each other at the resulting addresses. The timeou
 copy of the state advances.
 """
 UPDATE_NOTES: Final = """
-The change is not applied until the other members can reach the node at its new address.
+The change is not applied until the other members can reach the node at its new address, nor while the node there
+follows another leader.
 """
 CONDITIONS: Final = {"add": NEW_NODE_NOTES, "replace": NEW_NODE_NOTES, "update": UPDATE_NOTES}
 EXAMPLES: Final = """

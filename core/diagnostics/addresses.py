@@ -21,8 +21,9 @@ def diagnose_addresses(
         yield ConditionKind.ADDRESS_MISMATCH.create(
             0,
             f"node {node} avoids the stored addresses, because its --cluster differs from them for every member",
-            "if the nodes have moved or are copies, start a majority at the addresses in --cluster. If they are still "
-            f"at the stored addresses, restart them with --cluster {members} (behind NAT, also with --bind)",
+            "if the nodes have moved or are copies, start a majority at the addresses in --cluster. Only if these very "
+            f"nodes are still at the stored addresses, restart them with --cluster {members} "
+            "(behind NAT, also with --bind)",
         )
     for member in status.members:
         address = configured.get(member.node) or member.endpoint
