@@ -307,6 +307,7 @@ class AsyncConnection(BaseConnection):
 
     def _abandon_engine(self) -> None:
         retain_for_parent((self._engine, self.protocol, self._callback_tasks, self._loop_end_hook, self._undelivered))
+        retain_for_parent(self._steps)  # freeing them could run the program's finalizers
         self._undelivered, self._steps = {}, deque()
         self._current_engine = self._close_task = self._stopped_loop_check = None
         self._callback_tasks = set()

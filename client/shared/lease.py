@@ -242,10 +242,7 @@ class BaseLease:
             raise
 
     def _set_loss_action(self, on_lost: LossAction[Self], *, has_keeper: bool) -> None:
-        from .fork_warning import warn_on_fork  # noqa: PLC0415 - a plain lock does not need this module
-
         self._add_hook(make_loss_hook(self._connection, on_lost=on_lost, make_lease=type(self)))
-        self._add_hook(warn_on_fork(self._record))
         if not (has_keeper and isinstance(on_lost, str)):  # a keeper sends the signal by itself
             self._connection.warn_if_loop_stops(self._record, "on_lost")
 

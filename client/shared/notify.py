@@ -4,6 +4,7 @@ import logging
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Generic, Literal, TypeAlias, TypeVar
 
@@ -92,7 +93,8 @@ class LeaseNotifier(Generic[L]):
     def _handle_fork(self) -> None:
         """Set the events in a forked child. Callbacks and signals fire only in the parent."""
         for event in (*self._loss_events, *self._end_events):
-            run_inline(event.set)
+            with suppress(RuntimeError):  # its waiter's loop is closed. A fork hook must not log that
+                event.set()
 
     def _pending_callbacks(self, lease: L) -> Iterator[Callable[[], object]]:
         while True:

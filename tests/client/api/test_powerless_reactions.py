@@ -2,7 +2,6 @@
 
 import asyncio
 import gc
-import os
 import sys
 import threading
 from contextlib import AsyncExitStack, closing
@@ -130,20 +129,3 @@ def test_a_callback_whose_client_has_been_collected(node, client, caplog):
     gc.collect()
     hook(record)
     assert "on_lost cannot act on the loss of 'x'" in caplog.text
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_a_fork_under_on_lost_is_reported_once_by_the_parent(client, caplog):
-    def count_after_fork():
-        if not (pid := os.fork()):
-            os._exit(0)
-        os.waitpid(pid, 0)
-        return caplog.text.count("cannot act in the child")
-
-    client.acquire("earlier", on_lost=print).release()
-    with client.lock("plain"):
-        assert count_after_fork() == 0
-    with client.lock("x", on_lost=print):
-        assert [count_after_fork(), count_after_fork()] == [1, 1]

@@ -137,6 +137,53 @@ def test_threads_that_outlive_the_childs_function_keep_their_leases(observer: le
     assert observer.leases() == []
 
 
+@pytest.mark.slow
+def test_fork_hooks_neither_log_nor_run_the_programs_code(observer: lessor.Client, tmp_path: Path) -> None:
+    """Such code can yield to other greenlets in the middle of a fork, or wait for a lock that nobody will release."""
+    program = """
+        import asyncio, logging, os, sys, threading, lessor, lessor.aio, lessor.fencing.file
+
+        def callback(*_):
+            pass
+
+        def record(frame, event, _):
+            if event == "call" and frame.f_globals["__name__"] in ("__main__", "logging") or (
+                frame.f_code is threading.Thread.start.__code__
+            ):
+                caller = frame.f_back
+                while caller and not caller.f_globals["__name__"].startswith("lessor"):
+                    caller = caller.f_back
+                if caller:
+                    calls.append((caller.f_code.co_name, frame.f_code.co_name))
+
+        async def leave_a_task_waiting():
+            client = lessor.aio.connect(namespace=os.environ["IN"])
+            lease = await client.acquire("y", ttl=600, on_lost=callback)
+            lease.lost._waiters.append(waiter := asyncio.get_running_loop().create_future())
+            waiter.add_done_callback(callback)
+            return lease, client.watch("y")
+
+        calls = []
+        loop = asyncio.new_event_loop()
+        kept = loop.run_until_complete(leave_a_task_waiting())
+        loop.run_until_complete(loop.shutdown_asyncgens())
+        loop.close()
+        with lessor.embedded(http_port=0), lessor.connect(namespace=os.environ["IN"]) as client:
+            with client.lock("x", ttl=600, on_lost=callback) as lease, client.watch("x"):
+                lease.on_change(callback)
+                sys.setprofile(record)
+                pid = os.fork()
+                sys.setprofile(None)
+                if not pid:
+                    print(calls, flush=True)
+                    os._exit(0)
+                os.waitpid(pid, 0)
+                print(calls, flush=True)
+        kept[0].lost._waiters.clear()
+        """
+    assert run(program, observer, tmp_path).split() == ["[]", "[]"]
+
+
 def test_pickling_a_client_or_lease_is_refused_with_a_remedy(observer: lessor.Client) -> None:
     lease = observer.acquire("x")
     cases: list[tuple[Any, str]] = [
