@@ -258,6 +258,12 @@ class AsyncConnection(BaseConnection):
         if self._engine is not None and not is_current_loop(self._engine.loop):
             self._engine.join(timeout_ms / 1000)
 
+    def _run_at_exit(self, step: Callable[[], object]) -> None:
+        if self._engine is not None and self._engine.loop.is_running():
+            self.run_soon(step)
+        else:
+            self.run_step(step)
+
     def _ensure_engine(self) -> LoopEngine:
         self.check_open()
         if self._current_engine is None:

@@ -7,8 +7,9 @@ position. The child never uses or closes any part of the parent's engine.
 Servers that fork from C, such as uWSGI, may skip the `os.register_at_fork` hooks. Every use of a client, lease or watch
 therefore calls `check_fork` first.
 
-No fork hook may log, or run any other code of the program's. In the parent, that code could yield to gevent's hub, which
-would reap the child before `subprocess` has begun to watch it. In the child, it could wait for a lock that nobody releases.
+No fork hook may log, or run any other code of the program's. In the parent, that code could yield to gevent's hub,
+which would reap the child before `subprocess` has begun to watch it. In the child, it could wait for a lock that nobody
+will release.
 """
 
 import os

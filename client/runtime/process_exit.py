@@ -5,14 +5,17 @@ import os
 import sys
 import threading
 import weakref
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeAlias
 
 from ...platforms import native
 from ..clock import now_ms
+from ..sansio.records import LeaseRecord
 from .process import check_fork, finalize, register_fork_hook, retain_for_parent
+from .task_ids import is_thread_alive, refer_to_thread
 
 SHUTDOWN_TIMEOUT_MS = 1_000
 """How long to wait for the service at interpreter exit, or after a client has been garbage collected."""
@@ -21,6 +24,9 @@ FINALIZER_PRIORITY = -1_000
 """Run last, because the program's own finalizers may still need its leases."""
 
 log = logging.getLogger("lessor.client.shared.process_exit")
+
+IsInUse: TypeAlias = Callable[[LeaseRecord], bool]
+"""Tells whether work may go on under a lease after the exit has begun."""
 
 
 class Spread(Protocol):
@@ -44,6 +50,9 @@ class Client(Protocol):
 
     def begin_shutdown(self) -> None:
         """Start shutting down, without waiting."""
+
+    def begin_shutdown_unless_in_use(self, is_in_use: IsInUse, timeout_ms: int) -> bool:
+        """Start shutting down and return True, or else release only the leases that are not in use."""
 
     def wait_shutdown(self, timeout_ms: int) -> None:
         """Wait up to `timeout_ms` for the shutdown to finish."""
@@ -128,7 +137,7 @@ def _extend_pool_exit_hook(worker: Any) -> None:
     """A worker of billiard's pool, such as a Celery child, skips even the finalizers, and calls only its `on_exit`.
 
     Celery sends `worker_process_shutdown` from there. A receiver of ours could run before those of the program, which
-    may still need its leases.
+    may still need its leases. The process does not end right afterwards, so its daemon threads need theirs too.
     """
     pool = sys.modules.get("billiard.pool")
     if pool is None or not isinstance(worker, pool.Worker):
@@ -140,37 +149,51 @@ def _extend_pool_exit_hook(worker: Any) -> None:
             if on_exit is not None:
                 on_exit(pid, status)
         finally:
-            _shutdown_after_threads()
+            _shutdown_after_threads(partial(_belongs_to_live_thread, refer_to_thread()))
 
     worker.on_exit = shut_down_afterwards
 
 
-def _shutdown_after_threads() -> None:
+def _belongs_to_live_thread(exiting_thread: weakref.ref[object], lease: LeaseRecord) -> bool:
+    return lease.acquirer is not None and lease.acquirer != exiting_thread and is_thread_alive(lease.acquirer)
+
+
+def _shutdown_after_threads(is_in_use: IsInUse | None = None) -> None:
     """Shut down all clients once non-daemon threads finish. Workers run finalizers before joining those threads."""
     others = [
         thread for thread in threading.enumerate() if thread is not threading.current_thread() and not thread.daemon
     ]
     if not others:
-        shutdown_all()
+        shutdown_all(is_in_use)
         return
 
     def wait() -> None:
         for thread in others:
             thread.join()
-        shutdown_all()
+        shutdown_all(is_in_use)
 
     threading.Thread(target=wait, name="lessor-end").start()
 
 
-def shutdown_all() -> None:
-    """Shut down all clients, waiting at most SHUTDOWN_TIMEOUT_MS in total once the handlers of `spread` have ended."""
+def shutdown_all(is_in_use: IsInUse | None = None) -> None:
+    """Shut down all clients, waiting at most SHUTDOWN_TIMEOUT_MS in total once the handlers of `spread` have ended.
+
+    Leases that are in use, and their sessions, are left to expire.
+    """
     check_fork()
     clients = list(_clients)
     for spread in [spread for client in clients for spread in client.stop_spreads()]:
         spread.join()
     deadline_ms = now_ms() + SHUTDOWN_TIMEOUT_MS
     overdue = [finalizer for finalizer in _pending_finalizers.copy() if finalizer.client() is None]
-    for begin in [client.begin_shutdown for client in clients] + [finalizer.run for finalizer in overdue]:
+
+    def begin_shutdown(client: Client) -> None:
+        if is_in_use is None:
+            client.begin_shutdown()
+        elif not client.begin_shutdown_unless_in_use(is_in_use, max(0, deadline_ms - now_ms())):
+            clients.remove(client)
+
+    for begin in [finalizer.run for finalizer in overdue] + [partial(begin_shutdown, client) for client in clients]:
         try:
             begin()
         except Exception:  # still shut down the others

@@ -16,9 +16,14 @@ use for as long as their leases are held.
 asyncio_task_ids: "weakref.WeakKeyDictionary[object, int]" = weakref.WeakKeyDictionary()
 
 
+class _Life:
+    """Lives as long as a thread. A `threading.Thread` can outlive its thread, and never ends if C code started that."""
+
+
 class _ThreadLocal(threading.local):
     def __init__(self) -> None:
         self.task_id = next(task_id_counter)
+        self.life = _Life()
 
 
 _local = _ThreadLocal()
@@ -29,6 +34,16 @@ def current_thread_id() -> int:
     """Return the ID of the current thread or greenlet. IDs are never reused within a process."""
     greenlet = spawned_greenlet()
     return _local.task_id if greenlet is None else _greenlet_ids.setdefault(greenlet, next(task_id_counter))
+
+
+def refer_to_thread() -> weakref.ref[object]:
+    """Return a reference to the current thread or greenlet, for `is_thread_alive`. It keeps nothing alive."""
+    return weakref.ref(spawned_greenlet() or _local.life)
+
+
+def is_thread_alive(thread: weakref.ref[object]) -> bool:
+    life = thread()
+    return life is not None and not getattr(life, "dead", False)  # a greenlet can outlive its work
 
 
 def running_loop_id() -> int | None:

@@ -1,5 +1,6 @@
 """The client's records of held leases and pending acquires."""
 
+import weakref
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -91,6 +92,7 @@ class LeaseRecord:
     result: bytes = field(default=b"", repr=False)  # likewise
     may_rest: bool = False  # it began without renewals; a keeper switches `auto_renew` without telling the protocol
     handle: Callable[[], object] | None = None  # a weak reference; see `BaseLease._warn_if_dropped`
+    acquirer: weakref.ref[object] | None = None  # the thread that requested it; see `task_ids.refer_to_thread`
 
     def mark_contended(self) -> None:
         """Record that a conflicting claim is waiting, and call the hooks the first time."""

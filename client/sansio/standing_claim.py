@@ -122,6 +122,8 @@ class StandingClaim:
             self._retry_ms = RETRY_MS_MIN
 
     def _keep(self, lease: LeaseRecord) -> None:
+        if self.lease is not None:
+            lease.acquirer = self.lease.acquirer
         self.lease, self._stored_data = lease, lease.data
         self._subscribe(lease, self._on_lease_change)
 

@@ -7,14 +7,17 @@ interpreter exit (see `process_exit`). Either way, this takes a bounded amount o
 import typing
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import ClassVar, TypeVar
 
 from ...core.wire.commands import FOREVER, ClaimRequest
 from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed
+from ..runtime import green
 from ..runtime.process import check_fork, register_fork_reset, retain_for_parent
-from ..runtime.process_exit import Spread, shutdown_at_exit
+from ..runtime.process_exit import IsInUse, Spread, shutdown_at_exit
+from ..runtime.task_ids import refer_to_thread
 from ..sansio.calls import Callback
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireCallback, LeaseRecord, LeaseTerms
@@ -51,6 +54,19 @@ def with_deadline(start: Starter[R_co, H_co], call_deadline_ms: int | None) -> S
     if call_deadline_ms is None:
         return start
     return lambda *, on_done, **_: start(on_done=on_done, deadline_ms=call_deadline_ms)
+
+
+def with_acquirer(start: Starter[R_co, H_co]) -> Starter[R_co, H_co]:
+    """Record the calling thread in the leases that a request takes over, as `Wait` does for an acquire."""
+    acquirer = refer_to_thread()
+
+    def record(on_done: Callable[[typing.Any], None], result: object) -> None:
+        for lease in result if isinstance(result, list) else [result]:
+            if isinstance(lease, LeaseRecord):
+                lease.acquirer = acquirer
+        on_done(result)
+
+    return lambda *, on_done, deadline_ms: start(on_done=partial(record, on_done), deadline_ms=deadline_ms)
 
 
 class SettableEvent(typing.Protocol):
@@ -174,6 +190,41 @@ class BaseConnection:
 
     def wait_shutdown(self, timeout_ms: int) -> None:
         """Wait up to `timeout_ms` for the shutdown to finish."""
+
+    def begin_shutdown_unless_in_use(self, is_in_use: IsInUse, timeout_ms: int) -> bool:
+        """Call `begin_shutdown`, and return True, unless that would release a lease that is in use.
+
+        In that case, release only the other leases, and wait up to `timeout_ms` for that. The client goes on renewing
+        the rest, and reporting their loss, until the process ends.
+        """
+        protocol, releases = self.protocol, set[LeaseRecord]()
+        has_begun, finished = green.Event(), green.Event()
+
+        def on_released(lease: LeaseRecord, _result: object) -> None:
+            releases.remove(lease)
+            if not releases:
+                finished.set()
+
+        def decide() -> None:  # where the protocol runs, so that no grant arrives between the check and the shutdown
+            leases = [lease for lease in protocol.list_leases() if not lease.detached]  # a shutdown leaves those too
+            unused = [lease for lease in leases if not is_in_use(lease)]
+            if len(unused) == len(leases):
+                self.begin_shutdown()
+                has_begun.set()
+            else:
+                releases.update(unused)
+                for lease in unused:
+                    protocol.release(lease, on_done=partial(on_released, lease))
+            if not releases:
+                finished.set()
+
+        self._run_at_exit(decide)
+        finished.wait(timeout_ms / 1000)
+        return has_begun.is_set()
+
+    def _run_at_exit(self, step: Callable[[], object]) -> None:
+        """Run a protocol step from the exiting thread, which may not be where the protocol runs."""
+        self.run_step(step)
 
     def reset_after_fork(self) -> None:
         """Start afresh in a forked child. Existing leases stay with the parent."""

@@ -10,18 +10,24 @@ from ...core.wire.results import Blockers
 from ..clock import now_ms
 from ..errors import AcquireCancelled, AcquireTimeout, LessorError, LockMisused, Unavailable
 from ..resources import format_claim
+from ..runtime.task_ids import refer_to_thread
 from ..sansio.acquire import WITHDRAW_GRACE_MS
 from ..sansio.calls import ResultOrError, ignore_result
 from ..sansio.protocol import Protocol
-from ..sansio.records import Acquire, AcquireCallback, AcquireResult, LeaseTerms
+from ..sansio.records import Acquire, AcquireCallback, AcquireResult, LeaseRecord, LeaseTerms
 from .task_leases import EnclosingLeases
 
 
 class Wait:
-    """A single acquire. Call its methods only where the protocol runs: on the client's thread or in the event loop."""
+    """A single acquire.
+
+    Create it in the caller's thread. Call its methods only where the protocol runs: on the client's thread or in the
+    event loop.
+    """
 
     __slots__ = (
         "_acquire",
+        "_acquirer",
         "_deadlock",
         "_on_done",
         "_protocol",
@@ -35,6 +41,7 @@ class Wait:
 
     def __init__(self, deadline_ms: int | None = None, *, enclosing: EnclosingLeases | None = None) -> None:
         self.enclosing = enclosing
+        self._acquirer = refer_to_thread()
         self._deadlock: LockMisused | None = None
         self.deadline_ms = deadline_ms  # for the response to a claim that does not wait
         self._protocol: Protocol | None = None
@@ -107,7 +114,9 @@ class Wait:
 
     def _complete(self, result: AcquireResult | LessorError) -> None:
         self.done = True
-        if self.cancelled and isinstance(result, AcquireTimeout | Unavailable) and self._acquire is not None:
+        if isinstance(result, LeaseRecord):
+            result.acquirer = self._acquirer
+        elif self.cancelled and isinstance(result, AcquireTimeout | Unavailable) and self._acquire is not None:
             name = format_claim(self._acquire.operation)
             result = self._deadlock or AcquireCancelled(
                 f"the wait for {name} was cancelled", indefinite=result.indefinite

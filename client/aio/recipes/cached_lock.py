@@ -14,6 +14,7 @@ from ...clock import now_ms
 from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, LeaseLost, LockMisused, ServiceBusy, Unavailable
 from ...resources import Name, format_resources
+from ...runtime.task_ids import refer_to_thread
 from ...runtime.with_statement import CallSite, WithStatement
 from ...sansio.acquire import WITHDRAW_GRACE_MS
 from ...sansio.lease_cache import LeaseCache, Turn
@@ -160,6 +161,7 @@ class CachedLock(BaseLock):
             lease = cache.reuse(now_ms())
             if lease is None or was_released(lease):
                 lease = await self._replace_lease(client, cache, start_ms, waited=waited)
+            lease._raw_record.acquirer = refer_to_thread()  # noqa: SLF001 - an earlier block may have acquired it
             block.grant(lease)
             statement.entry = block
             task_leases.register(block.task_id, block, call_site)

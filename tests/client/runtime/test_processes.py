@@ -113,6 +113,141 @@ def test_a_celery_child_releases_its_leases_last_unless_a_thread_still_works(
     assert len(observer.leases()) == has_thread
 
 
+CELERY_CHILD = """
+import asyncio, billiard.pool, logging, os, threading, lessor, lessor.aio
+
+logging.disable(logging.WARNING)  # about the leases that are taken over or broken
+
+def connect(api=lessor, **options):
+    return api.connect(namespace=os.environ["IN"], **options)
+
+def in_daemon(work):
+    threading.Thread(target=work, daemon=True).start()
+    is_working.wait()
+
+def stay():
+    is_working.set()
+    threading.Event().wait()
+
+def in_ended_thread(work):
+    (thread := threading.Thread(target=work)).start()
+    thread.join()
+
+def job():
+    global client, is_working, kept
+    client, is_working, kept = connect(session_timeout=600), threading.Event(), []
+    kept.append(client.acquire("of the exiting thread", ttl=600))
+    in_ended_thread(lambda: kept.append(client.acquire("of an ended thread", ttl=600)))
+    kept.append(other := connect())
+    other.acquire("of another client", ttl=600)
+    prepare()
+    in_daemon(work)
+
+def prepare():
+    pass
+
+{}
+
+pool = billiard.pool.Pool(1)
+pool.apply(job)
+pool.close()
+pool.join()
+"""
+
+DAEMON_WORK = {
+    "lock": """
+        def work():
+            with client.lock("x", ttl=600):
+                stay()
+        """,
+    "a lease without a TTL": """
+        def work():
+            with client.lock("x", ttl=None):
+                stay()
+        """,
+    "workers": """
+        def work():
+            with client.workers(["x"], 1, ttl=600) as workers:
+                workers.take()
+                stay()
+        """,
+    "resume": """
+        def prepare():
+            kept.append(client.acquire("x", ttl=600))
+        def work():
+            kept.append(client.resume(kept[-1].ticket()))
+            stay()
+        """,
+    "recover": """
+        def prepare():
+            kept.append(first := connect())
+            first.acquire("x", ttl=600)
+            kept.append(connect(session=first.session_ticket()))
+        def work():
+            kept.append(kept[-1].recover())
+            stay()
+        """,
+    "a cached lock": """
+        def prepare():
+            kept.append(client.cached_lock("x", ttl=600, idle=600, tenure=600))
+            with kept[-1]:
+                pass
+        def work():
+            with kept[-1]:
+                stay()
+        """,
+    "an announcement that has rejoined": """
+        def work():
+            with client.party("x", ttl=600).announce() as announcement:
+                first, standing = announcement._entry
+                client.break_lease(first.token, "test")
+                while standing.lease.token == first.token:
+                    client.ping()
+                stay()
+        """,
+    "asyncio": """
+        async def hold():
+            async with connect(lessor.aio).lock("x", ttl=600):
+                is_working.set()
+                await asyncio.Event().wait()
+        def work():
+            asyncio.run(hold())
+        """,
+    "a stopped event loop": """
+        async def acquire():
+            return await connect(lessor.aio).acquire("x", ttl=600)
+        def work():
+            kept.append(asyncio.new_event_loop().run_until_complete(acquire()))
+            stay()
+        """,
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("work", DAEMON_WORK)
+def test_a_celery_child_leaves_the_leases_of_a_live_daemon_thread(
+    observer: lessor.Client, tmp_path: Path, work: str
+) -> None:
+    pytest.importorskip("billiard")
+    run(CELERY_CHILD.format(textwrap.dedent(DAEMON_WORK[work])), observer, tmp_path)
+    assert [view.name for view in observer.leases()] == ["x"]
+
+
+@pytest.mark.slow
+def test_a_celery_child_ends_its_sessions_if_its_daemon_threads_hold_nothing(
+    observer: lessor.Client, tmp_path: Path
+) -> None:
+    pytest.importorskip("billiard")
+    work = """
+        def work():
+            client.acquire("x").release()
+            stay()
+        """
+    run(CELERY_CHILD.format(textwrap.dedent(work)), observer, tmp_path)
+    assert observer.leases() == []
+    assert observer.sessions() == []
+
+
 @pytest.mark.slow
 def test_threads_that_outlive_the_childs_function_keep_their_leases(observer: lessor.Client, tmp_path: Path) -> None:
     program = """
