@@ -229,7 +229,7 @@ class AsyncConnection(BaseConnection):
             ended = engine.loop.create_future()
             engine.add_caller(lambda _: _resolve(ended, None))
             engine.end_session(CLOSE_TIMEOUT_MS, on_ended=partial(_resolve, ended, None))
-            self._close_task = asyncio.create_task(_stop_after(ended, engine), name="lessor-close")
+            self._close_task = asyncio.create_task(_stop_after(ended, engine, deadline), name="lessor-close")
         if self._close_task is not None:
             await asyncio.shield(self._close_task)
         # Let the final callbacks finish before the program exits and cancels them, unless the caller is one of them.
@@ -359,8 +359,8 @@ def _has_unsettled_claims(engine: LoopEngine) -> bool:
     return any(isinstance(call.operation, ClaimRequest | Cancel | Release | Complete | CompleteLate) for call in calls)
 
 
-async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine) -> None:
-    """Stop the engine once its session has ended. The wait is bounded.
+async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine, deadline: float) -> None:
+    """Stop the engine once its session has ended, and wait until the session's file is gone. The wait is bounded.
 
     Under anyio, a `close` inside a cancelled scope is cancelled again immediately, and the program may exit right
     afterwards. `asyncio.run` then cancels this task and waits for it. Ignoring the cancellation keeps the loop alive
@@ -371,6 +371,9 @@ async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine) -> None
             await asyncio.shield(ended)
     if not engine.ended:  # otherwise a shutdown thread has taken over the protocol
         run_all([engine.stop, engine.protocol.fail_pending_calls])
+    while engine.is_using_files and engine.loop.time() < deadline:
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(DRAIN_INTERVAL_S)
 
 
 def _resolve(future: "asyncio.Future[T]", result: T) -> None:

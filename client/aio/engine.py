@@ -124,6 +124,10 @@ class LoopEngine:
         finally:
             self._stopped.set()
 
+    @property
+    def is_using_files(self) -> bool:
+        return self._pump.is_using_files
+
     def retire(self, timeout_ms: int, *, is_collected: bool = False) -> None:
         """End the session within `timeout_ms` and then stop the engine, using a dedicated shutdown thread.
 

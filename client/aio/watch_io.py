@@ -76,6 +76,8 @@ class WatchIO:
                 await self._sleep(feed, deadline)
             finally:
                 readers.clear()
+        while not self._closed and feed.is_outdated and not self._preparation.is_ready((), needs_context=True):  # noqa: ASYNC110 - threads have no such event
+            await asyncio.sleep(PREPARATION_POLL_MS / 1000)
         if not self._closed:
             feed.read(self._state)
 

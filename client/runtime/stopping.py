@@ -8,11 +8,12 @@ import os
 import signal
 import sys
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
 from ...platforms import native
+from ...platforms.files import O_NONBLOCK
 
 if sys.platform == "win32":
     from .windows_signals import interrupt_or_exit
@@ -44,10 +45,19 @@ def stop_this_process(action: str) -> None:
 def is_handled(status: Path, signum: int) -> bool | None:
     """Return whether a process has a handler for the signal, or None if its status file in /proc does not say."""
     with suppress(OSError):
-        for line in status.read_bytes().splitlines():
+        for line in _read_without_blocking(status).splitlines():
             if line.startswith(b"SigCgt:"):
                 return bool(int(line.split()[1], 16) >> (signum - 1) & 1)
     return None
+
+
+def _read_without_blocking(path: Path) -> bytes:
+    """Read a file in /proc, in a way that detectors of blocking calls accept in an event loop."""
+    fd = native.open_fd(path, os.O_RDONLY | O_NONBLOCK)
+    try:
+        return b"".join(iter(partial(native.read, fd, 1 << 16), b""))
+    finally:
+        native.close(fd)
 
 
 def is_handled_here(signum: int) -> bool:

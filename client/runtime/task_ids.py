@@ -46,13 +46,6 @@ def is_thread_alive(thread: weakref.ref[object]) -> bool:
     return life is not None and not getattr(life, "dead", False)  # a greenlet can outlive its work
 
 
-def running_loop_id() -> int | None:
-    """Return the `id` of the event loop that is running in this thread, if any."""
-    asyncio = sys.modules.get("asyncio")
-    loop = None if asyncio is None else asyncio._get_running_loop()  # noqa: SLF001 - exported despite the underscore
-    return None if loop is None else id(loop)
-
-
 def list_caller_ids() -> list[int]:
     """Return the IDs that the calling code has in the two APIs: its thread's, and its asyncio task's if it has one."""
     ids = [current_thread_id()]

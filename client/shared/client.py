@@ -15,6 +15,7 @@ from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, OpenSession
 from ...core.wire.labels import add_label
 from ...core.wire.resources import Resource
 from ...core.wire.validation import check_flag, check_operation
+from ...platforms.files import make_absolute
 from ...transport.local.endpoint import find_directory, parse_endpoints, pin_directory
 from ..durations import Duration, to_milliseconds
 from ..errors import BadRequest
@@ -175,7 +176,7 @@ def resolve_session_dir(given: object) -> str:
     path = os.fspath(path) if isinstance(path, os.PathLike) else path
     if not isinstance(path, str) or "\0" in path:
         raise BadRequest(f"session_dir must be the path of a directory, such as '/run/shop/lessor', got {given!r:.80}")
-    return path and os.path.abspath(os.path.expanduser(path))  # noqa: PTH100, PTH111 - `Path` raises without a home
+    return path and os.path.normpath(make_absolute(os.path.expanduser(path)))  # noqa: PTH111 - `Path` raises without a home
 
 
 @lru_cache(1)  # `gethostname` releases the GIL, and reacquiring it is slow with many threads

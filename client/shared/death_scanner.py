@@ -57,15 +57,15 @@ class DeathScanner:
         self._interrupt()
 
     def stop(self) -> None:
+        """Call `remove_unused_file` next, since the process may exit before the thread does so."""
         self._is_stopped = True
-        self._remove_unused_file()
         self._interrupt()
 
     def _interrupt(self) -> None:
         if self._signal.locked():  # only the engine releases it
             self._signal.release()
 
-    def _remove_unused_file(self) -> None:
+    def remove_unused_file(self) -> None:
         if (file := self.take_file()) is not None:
             file.remove()
 
@@ -91,7 +91,7 @@ class DeathScanner:
                 self._scan(now_ms)
                 directory.keep_turn()
             self._signal.acquire(timeout=SCAN_S if has_turn else STANDBY_S)
-        self._remove_unused_file()
+        self.remove_unused_file()
 
     def _scan(self, now_ms: int) -> None:
         self._retry_at_ms = {secret: at_ms for secret, at_ms in self._retry_at_ms.items() if at_ms > now_ms}

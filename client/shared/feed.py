@@ -76,13 +76,18 @@ class Feed:
         return self._subscriber.fileno()
 
     @property
+    def is_outdated(self) -> bool:
+        """Whether a local node has started, so that `read` will subscribe again, perhaps with a new context."""
+        return self._local_node is not self._protocol.local_node
+
+    @property
     def readable(self) -> bool:
         """Whether events are pending. The descriptor is edge-triggered, so it may not report them again."""
-        return self._subscriber.is_readable or self._local_node is not self._protocol.local_node
+        return self._subscriber.is_readable or self.is_outdated
 
     def read(self, state: WatchState) -> None:
         """Pass pending events to the watch."""
-        if self._local_node is not self._protocol.local_node:  # a local node has started
+        if self.is_outdated:
             if (context := self.close()) is not None:
                 sockets.terminate_context(context, wait_s=0)
             self._subscribe()

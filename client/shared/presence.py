@@ -3,12 +3,14 @@
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from ...core.wire.commands import derive_proof
+from ...transport.local.endpoint import resolve_links
 from ...transport.local.location import Location
 from ...transport.local.session_directory import SessionDirectory
-from ...transport.local.session_files import FOLDER, SessionFile, close_inherited_files, create_local_file
+from ...transport.local.session_files import FOLDER, Attachment, SessionFile, close_inherited_files, create_local_file
 from ..runtime.engine_log import log_from_engine
 from ..runtime.process import register_fork_hook
 from ..sansio.cluster_checks import ClusterChecks
@@ -17,6 +19,7 @@ from ..sansio.protocol import Protocol
 from ..sansio.session import Session
 from ..warnings import is_first_warning
 from .death_scanner import DeathScanner
+from .file_worker import FileWorker
 
 log = logging.getLogger(__name__)
 
@@ -24,21 +27,31 @@ register_fork_hook(close_inherited_files)
 
 
 class Presence(ABC):
-    """Used only where the protocol runs."""
+    """Used only where the protocol runs. Whatever touches a file runs in `worker`, and owns `_file` meanwhile."""
 
     def __init__(self, protocol: Protocol) -> None:
+        self.worker = FileWorker()
         self._protocol = protocol
         self._file: SessionFile | None = None
 
+    def update(self) -> bool:
+        """Follow the protocol before each batch of requests. Return whether the file is ready for them to be sent."""
+        if self.worker.is_busy:
+            return False
+        count = self.worker.deferred_count
+        self._follow()
+        return count == self.worker.deferred_count  # otherwise another update must follow, even if the job has finished
+
     @abstractmethod
-    def update(self) -> None:
-        """Follow the protocol. This runs before each batch of requests is sent."""
+    def _follow(self) -> None: ...
 
     def close(self) -> None:
-        if self._file is not None and self._protocol.is_close_unconfirmed:
-            self._file.close()  # the leases have been given up, and this tells whoever scans next
-            self._file = None
-        self._remove()
+        self.worker.run(self._abandon if self._protocol.is_close_unconfirmed else self._remove)
+
+    def _abandon(self) -> None:
+        file, self._file = self._file, None
+        if file is not None:
+            file.close()  # the leases have been given up, and this tells whoever scans next
 
     def _remove(self) -> None:
         file, self._file = self._file, None
@@ -51,31 +64,33 @@ class LocalPresence(Presence):
 
     def __init__(self, directory: Path, protocol: Protocol) -> None:
         super().__init__(protocol)
-        self._folder = directory / FOLDER
+        self._directory = directory
         self._session: Session | None = None
         self._node: Location | None = None
 
-    def update(self) -> None:
+    def _follow(self) -> None:
         """Follow the protocol's session. If its file cannot be made, the TTL applies until the next node is found."""
         protocol = self._protocol
         session = protocol.session if protocol.ends_with_process else None
         if session is self._session and (self._file is not None or protocol.local_node is self._node):
             return
-        if self._file is not None and not protocol.ends_with_process:
-            self._file.withdraw()
-        else:
-            self._remove()
         self._session, self._node = session, protocol.local_node
+        if self._file is not None:
+            self.worker.run(self._remove if protocol.ends_with_process else self._file.withdraw)
         if session is not None:
             attachment = session.number, session.ticket.attach, derive_proof(session.ticket.key)
-            try:
-                self._file = create_local_file(self._folder, attachment)
-            except FileNotFoundError:
-                pass  # a node of release 0.5.0 has no such folder
-            except OSError as error:
-                if is_first_warning("local_session_file", str(self._folder), error.strerror):
-                    text = "cannot create a file in %s (%s), so if this process dies, its locks last until they expire"
-                    log_from_engine(log, logging.WARNING, text, self._folder, error.strerror)
+            self.worker.run(partial(self._create, attachment))
+
+    def _create(self, attachment: Attachment) -> None:
+        folder = resolve_links(self._directory) / FOLDER
+        try:
+            self._file = create_local_file(folder, attachment)
+        except FileNotFoundError:
+            pass  # a node of release 0.5.0 has no such folder
+        except OSError as error:
+            if is_first_warning("local_session_file", str(folder), error.strerror):
+                text = "cannot create a file in %s (%s), so if this process dies, its locks last until they expire"
+                log_from_engine(log, logging.WARNING, text, folder, error.strerror)
 
 
 class SharedPresence(Presence):
@@ -91,10 +106,10 @@ class SharedPresence(Presence):
         self._cluster = 0
         self._has_started = False
 
-    def update(self) -> None:
+    def _follow(self) -> None:
         protocol, cluster = self._protocol, self._reporter.cluster
         if self._file is not None and not protocol.ends_with_process and self._reporter.unbind():
-            self._file.withdraw()
+            self.worker.run(self._file.withdraw)
         if protocol.closed:
             return
         self._checks.update()
@@ -103,10 +118,13 @@ class SharedPresence(Presence):
                 self._warn("not every node is newer than 0.9.0; see `lessor status`")
             return
         if self._scanner is None or cluster != self._cluster:
-            self.close()  # the leases of a replaced cluster are lost, but work may still be running under them
+            if self._scanner is not None:
+                self.close()  # the leases of a replaced cluster are lost, but work may still be running under them
             key = protocol.credentials.public if protocol.credentials else b""
             self._scanner = DeathScanner(SessionDirectory(self._directory, cluster, key), self._wake)
             self._cluster, self._has_started = cluster, False
+        if self.worker.is_busy:
+            return
         if self._scanner.found:
             self._report(self._scanner, self._scanner.found.pop())
         elif not self._has_started and self._reporter.is_scan_overdue:
@@ -117,6 +135,7 @@ class SharedPresence(Presence):
     def close(self) -> None:
         if self._scanner is not None:
             self._scanner.stop()
+            self.worker.run(self._scanner.remove_unused_file)
         super().close()
 
     def _report(self, scanner: DeathScanner, dead: list[bytes]) -> None:

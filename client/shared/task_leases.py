@@ -15,9 +15,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from ...core.wire.commands import FOREVER, Claim, ClaimAny, ClaimRequest
 from ...core.wire.resources import ALL_FREE, ALL_UNITS, OBSERVE, READ, WRITE, Resource, overlaps
 from ...core.wire.results import Blockers
+from ...platforms.event_loops import running_loop_id
 from ..errors import LockMisused
 from ..resources import format_claim, format_resources
-from ..runtime.task_ids import current_thread_id, list_caller_ids, running_loop_id
+from ..runtime.task_ids import current_thread_id, list_caller_ids
 from ..runtime.with_statement import CallSite, WithStatement
 from ..sansio.protocol import Protocol
 

@@ -9,12 +9,12 @@ from typing import Generic, TypeVar
 
 from ...core.wire.commands import ClaimRequest
 from ...platforms import native
+from ...platforms.event_loops import running_loop_id
 from ...transport.internal_threads import is_internal_thread
 from ..errors import ClientClosed, Unavailable
 from ..runtime import green
 from ..runtime.process import check_fork, retain_for_parent
 from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer, retire_when_collected
-from ..runtime.task_ids import running_loop_id
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
 from ..shared.callbacks import Callbacks, run_callbacks, run_callbacks_in_thread

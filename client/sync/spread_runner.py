@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from ...core.text import format_name
 from ...platforms import native
+from ...platforms.event_loops import running_loop_id
 from ..runtime import green, sigterm
-from ..runtime.task_ids import running_loop_id
 from ..sansio.spread.host import Run, Terms
 from ..shared.functions import ensure_finished
 from ..shared.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, SpreadHost, log, start_thread
