@@ -100,6 +100,13 @@ class LocalHost:
         )
         if directory.is_running():
             raise in_use
+        if not _retry(lambda: not unix_sockets.has_listener(directory.sockets)):  # a dying node may still listen
+            if directory.is_running():
+                raise in_use
+            raise UnusableDirectory(
+                f"{directory.path} already has a node, which responds on its sockets although its lock appears to be "
+                "free; the file system may not enforce locks, so move the directory to a local disk or a named volume"
+            )
         if not _retry(path_lock.try_lock):
             if directory.is_running():
                 raise in_use

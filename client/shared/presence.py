@@ -1,5 +1,6 @@
 """Keeps a file locked for a client, so that its death frees its locks."""
 
+import errno
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -90,6 +91,11 @@ class LocalPresence(Presence):
         except OSError as error:
             if is_first_warning("local_session_file", str(folder), error.strerror):
                 text = "cannot create a file in %s (%s), so if this process dies, its locks last until they expire"
+                if error.errno == errno.ENOLCK:
+                    text += (
+                        ". Worse, a second node could start there, and then two processes could hold the same lock; "
+                        "move the directory to a local disk or a named volume"
+                    )
                 log_from_engine(log, logging.WARNING, text, folder, error.strerror)
 
 

@@ -1,12 +1,15 @@
 """A local directory works on a file system whose locks are in doubt, but no file there proves a death."""
 
 import subprocess
+from unittest.mock import Mock
 
 import pytest
 
 import lessor
+from lessor.actors import local
 from lessor.platforms import file_systems
 from lessor.transport.local import session_files
+from lessor.transport.local.directory import LocalDirectory, UnusableDirectory
 
 from ..support.platforms import needs_linux
 from ..support.waiting import until
@@ -39,3 +42,24 @@ def test_clients_lock_without_a_file_and_warn_once(directory, endpoint, monkeypa
             assert list(directory.sessions.iterdir()) == []
     until(lambda: "NFS" in caplog.text, "the warning")
     assert caplog.text.count("NFS") == 1
+    assert "two processes could hold the same lock" in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("deleted_socket", [None, "gateway", "feed"])
+def test_no_second_node_starts_while_one_responds_on_the_sockets(directory, endpoint, monkeypatch, deleted_socket):
+    """The second node finds every lock free, as it can in another container."""
+    with lessor.connect(endpoint) as client, client.lock("job") as lease:
+        record = directory.read_record()
+        with monkeypatch.context() as patched:
+            patched.setattr(LocalDirectory, "is_running", lambda _: False)
+            patched.setattr(local, "try_lock", lambda _: True)
+            patched.setattr(local, "make_path_lock", lambda _: Mock())
+            patched.setattr(local.os, "umask", Mock())
+            patched.setattr(local, "LOCK_WAIT_S", 0)
+            if deleted_socket:
+                (directory.sockets / deleted_socket).unlink()
+            with pytest.raises(UnusableDirectory, match="responds on its sockets"):
+                local.LocalHost(directory, 60)
+        assert directory.read_record() == record
+        assert client.validate(lease.token)

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from ...core.effects import Role
-from ...core.endpoints import UNIX_SCHEME
+from ...core.endpoints import UNIX_SCHEME, for_role
 from ...platforms import native
 
 PATH_BYTES_MAX: Final = 103
@@ -69,6 +69,17 @@ def can_listen(address: str) -> bool:
         listener.listen()
         probe(address)
         return True
+    return False
+
+
+def has_listener(folder: Path) -> bool:
+    """Return whether a node listens on either socket in `folder`. The kernel knows that, whatever the file system."""
+    with suppress(OSError):
+        if address := find_address(folder):  # kept in a variable, since it may be an alias
+            for each in (address, for_role(address, Role.FEED)):
+                with suppress(OSError):
+                    probe(each)
+                    return True
     return False
 
 
