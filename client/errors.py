@@ -259,8 +259,11 @@ _ERRORS_BY_CODE: Final[dict[str, type[LessorError]]] = {
 }
 
 
-def failure_to_error(failed: Failed, *, outcome_unknown: bool = False) -> LessorError:
-    """Return the exception for a failed request. If `outcome_unknown`, an earlier attempt may have taken effect."""
+def failure_to_error(failed: Failed, *, outcome_unknown: bool = False, namespace: str = "") -> LessorError:
+    """Return the exception for a failed request. If `outcome_unknown`, an earlier attempt may have taken effect.
+
+    `namespace` is that of the request, if it has one.
+    """
     text = format_reason(failed, format_name)
     if failed.code == results.NOT_COVERED:
         text += "; writing a register requires an exclusive (write) lease on its name or on a path above it"
@@ -272,6 +275,7 @@ def failure_to_error(failed: Failed, *, outcome_unknown: bool = False) -> Lessor
     elif failed.details and failed.details[0].kind == "claimed":
         text += "; create it once nobody holds or awaits it, and from then on acquire it without a limit"
     elif failed.code == results.NO_SUCH_SEMAPHORE:
+        text += f" in the namespace {namespace!r}" if namespace else ""
         text += "; create it first, or acquire it with a limit, as in units(name, limit=4)"
     elif failed.code == results.NOT_ALLOWED and not (failed.details or failed.message):  # the name is hidden
         text += (

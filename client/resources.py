@@ -21,6 +21,9 @@ Name = str | Sequence[str] | tuple[Any, ...]
 ResourceSpec = Name | Resource | Iterable[Resource]
 """A name or path to lock exclusively, or one or more resources from `read`, `write` and `units`."""
 
+_ID_HINT: Final = 'to lock an object, use its ID, as in ("accounts", account.id)'
+"""Never suggest `str`: two objects for one account can print differently, and would then take different locks."""
+
 _NO_NAME: Final = "no name given; use `write()` or `read()` to lock the whole namespace"
 
 _EXAMPLE_NAMES_MAX: Final = 4
@@ -88,9 +91,7 @@ def to_path(name: object) -> tuple[str, ...]:
     if not isinstance(name, Sequence) or isinstance(name, bytes):
         if isinstance(name, Resource):
             raise BadRequest("this call takes a name; pass the result of read() or units() to lock() or try_lock()")
-        raise BadRequest(
-            f"a name must be a string, got {type(name).__name__}; use str(), or a tuple of strings for a path"
-        )
+        raise BadRequest(f"a name must be a string or a tuple, got {type(name).__name__}; {_ID_HINT}")
     # Only a tuple may hold IDs. A list or a range of them is more likely to be meant as several names.
     return tuple([_to_segment(segment, allow_ids=isinstance(name, tuple)) for segment in name])
 
@@ -107,7 +108,9 @@ def _to_segment(segment: object, *, allow_ids: bool) -> str:
 
     if isinstance(segment, UUID) or type(segment) is date:
         return str(segment)
-    raise BadRequest(f"each path segment must be a string, an integer, a UUID or a date, got {type(segment).__name__}")
+    raise BadRequest(
+        f"each path segment must be a string, an integer, a UUID or a date, got {type(segment).__name__}; {_ID_HINT}"
+    )
 
 
 def to_resources(spec: object) -> tuple[Resource, ...]:

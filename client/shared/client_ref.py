@@ -96,7 +96,11 @@ class ClientRef(Generic[C_co]):
         if client is None:
             if settings.endpoints is None:
                 warn_about_variables()
-                raise BadRequest(f"no endpoints: set {ENDPOINTS_VARIABLE} or call lessor.configure(), {ENDPOINTS_HINT}")
+                raise BadRequest(
+                    f"no endpoints: set {ENDPOINTS_VARIABLE} or call lessor.configure(), {ENDPOINTS_HINT}. A worker "
+                    "process that is not forked, as under joblib, does not inherit its parent's configure(), so set "
+                    "the variable before it starts, or call configure() in the worker too"
+                )
             if self._sender_settings is not None:
                 _received_settings.add(settings)
             drop_outdated_clients()

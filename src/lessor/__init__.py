@@ -251,6 +251,22 @@ _LAZY_IMPORTS = {
     "transport.ports": "AddressInUse",
 }
 
+_CLIENT_RECIPES = (
+    "barrier cached_lock double_barrier election gate group party reentrant_lock semaphore stable_leadership workers"
+)
+"""Methods of a client that users look for beside `lock`."""
+
+
+def _explain_missing(module: str, name: str) -> AttributeError:
+    """Return the error for a name that `lessor` or `lessor.aio` lacks."""
+    hint = ""
+    if name == "singleton":
+        hint = f"; use {module.replace('lessor', 'lessor.recipes')}.singleton(...)"
+    elif name in _CLIENT_RECIPES.split():
+        hint = f"; it is a method of a client, so use {module}.default_client().{name}(...)"
+    return AttributeError(f"module {module!r} has no attribute {name!r}{hint}")
+
+
 if not TYPE_CHECKING:  # type checkers would accept any attribute of a module that defines `__getattr__`
 
     def __getattr__(name: str) -> object:
@@ -263,7 +279,7 @@ if not TYPE_CHECKING:  # type checkers would accept any attribute of a module th
             if name in names.split():
                 globals()[name] = value = getattr(import_module(f".{module}", __name__), name)
                 return value
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        raise _explain_missing(__name__, name)
 
     def __dir__() -> list[str]:
         return sorted([*__all__, "Embedded", "__version__"])

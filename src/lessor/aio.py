@@ -1,5 +1,8 @@
 """The asyncio client. It has the same API as the blocking client in `lessor`, with coroutines."""
 
+import typing as _typing
+
+from . import _explain_missing
 from .client.aio.client import Client, Lease, Lock, connect
 from .client.aio.default_client import default_client
 from .client.aio.default_lock import lock, try_lock
@@ -30,3 +33,8 @@ __all__ = [
     "spread",
     "try_lock",
 ]
+
+if not _typing.TYPE_CHECKING:  # type checkers would accept any attribute of a module that defines `__getattr__`
+
+    def __getattr__(name: str) -> object:
+        raise _explain_missing(__name__, name)

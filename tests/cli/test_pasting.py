@@ -162,7 +162,9 @@ def shell(run, node, client):
 def test_a_name_in_a_message_of_the_cli_selects_the_same_lock(shell, client, path):
     name = format_shell_name(path)
     assert f"nobody holds {name} in namespace" in shell.type("show", name)
-    assert f"there is no semaphore {name};" in shell.type("semaphore delete", name)  # this text is the library's
+    assert f"there is no semaphore {name} in the namespace " in shell.type(
+        "semaphore delete", name
+    )  # this text is the library's
     with client.lock(path, holder="me"):
         assert f"{name} is not free: held by me" in shell.type("lock", name, "--timeout 0 -- true")
 

@@ -1,0 +1,50 @@
+"""An error that a newcomer meets names a fix that is safe, and that the program has not tried already."""
+
+import pytest
+
+import lessor
+import lessor.aio
+
+
+@pytest.mark.parametrize("name", [object(), 42, ("accounts", object())])
+def test_an_object_as_a_name_gets_the_advice_to_use_its_id(name):
+    """Two objects for one account can print differently, and would then take different locks."""
+    with pytest.raises(lessor.BadRequest, match=r"\bID\b") as caught:
+        lessor.lock(name)
+    assert "use str()" not in str(caught.value)
+
+
+def test_missing_endpoints_mention_worker_processes(monkeypatch):
+    monkeypatch.delenv("LESSOR_ENDPOINTS", raising=False)
+    with pytest.raises(lessor.BadRequest, match="worker process"), lessor.lock("x"):
+        pass
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda client: client.acquire(lessor.units("gpus", 1)),
+        lambda client: client.try_acquire(lessor.units("gpus", 1)),
+        lambda client: client.update_semaphore("gpus", b""),
+        lambda client: client.resize_semaphore("gpus", 2),
+        lambda client: client.delete_semaphore("gpus"),
+    ],
+)
+def test_a_missing_semaphore_names_its_namespace(client, call):
+    with pytest.raises(lessor.NoSuchSemaphore) as caught:
+        call(client)
+    assert f"in the namespace {client.namespace!r}" in str(caught.value)
+
+
+@pytest.mark.parametrize("api", [lessor, lessor.aio])
+def test_a_recipe_that_is_not_in_the_module_says_where_it_is(api):
+    recipes = "lessor.recipes" if api is lessor else "lessor.recipes.aio"
+    with pytest.raises(AttributeError, match=rf"use {recipes}\.singleton"):
+        _ = api.singleton
+    methods = {name for name in vars(api.Client) if not name.startswith("_")} - {"singleton", *api.__all__}
+    assert methods >= {"party", "election", "semaphore"}
+    for name in methods:
+        with pytest.raises(AttributeError, match=rf"use {api.__name__}\.default_client\(\)\.{name}\("):
+            getattr(api, name)
+    with pytest.raises(AttributeError, match=r"has no attribute 'nothing'$"):
+        _ = api.nothing
