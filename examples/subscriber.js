@@ -4,7 +4,7 @@
 //     node subscriber.js tcp://127.0.0.1:7415 shop
 
 const { createPrivateKey, createPublicKey } = require("crypto");
-const { readFileSync } = require("fs");
+const { existsSync, readFileSync } = require("fs");
 const { Subscriber } = require("zeromq");
 const { decode } = require("cbor-x");
 
@@ -12,6 +12,11 @@ async function main() {
   const feed = new Subscriber();
   const key = process.env.LESSOR_KEY;
   if (key) {
+    if (!key.startsWith("lessor-key:") && !existsSync(key)) {
+      // Do not print it: it may be a secret.
+      console.error("LESSOR_KEY must be a key from `lessor keys issue`, or a key file. The secret does not work here");
+      process.exit(1);
+    }
     const [secret, service] = (key.startsWith("lessor-key:") ? key : readFileSync(key, "utf8")).match(/[0-9a-f]{64}/g);
     const der = Buffer.from("302e020100300506032b656e04220420" + secret, "hex"); // X25519, in PKCS #8
     const { x } = createPublicKey(createPrivateKey({ key: der, format: "der", type: "pkcs8" })).export({ format: "jwk" });

@@ -144,6 +144,30 @@ def test_the_subscriber_for_node_js_can_serialize_a_64_bit_revision() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("secret", ["0123456789abcdef" * 4, "a/secret+with=a/slash" * 20])
+@pytest.mark.parametrize("program", ["resuming", "live", "complete", "JavaScript"])
+def test_no_subscriber_prints_a_secret_that_was_put_in_place_of_a_key(
+    node: lessor.Embedded, tmp_path: Path, program: str, secret: str
+) -> None:
+    if program == "JavaScript" and not shutil.which("node"):
+        pytest.skip("needs Node.js")
+    stubs = "const real = require; require = (name) => (['zeromq', 'cbor-x'].includes(name) ? fake : real(name));"
+    stubs += "const fake = { Subscriber: class {} };"
+    nowhere = f"ipc://{tmp_path}/node:1"
+    command = {
+        "resuming": [sys.executable, "-c", RESUMING, node.endpoints, str(tmp_path / "revision")],
+        "live": [sys.executable, "-c", LIVE, nowhere, "shop"],
+        "complete": [sys.executable, "-c", COMPLETE, "0", nowhere],
+        "JavaScript": ["node", "-e", stubs + JAVASCRIPT],
+    }[program]
+    environment = os.environ | {"LESSOR_KEY": secret}
+    ended = subprocess.run(command, env=environment, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert ended.returncode == 1
+    assert secret[:20] not in ended.stdout + ended.stderr
+    assert "`lessor keys issue`" in ended.stderr
+
+
+@pytest.mark.slow
 def test_the_complete_subscriber_prints_events(service: Service, tmp_path: Path) -> None:
     service.client.ping()
     since = str(service.client.revision())
