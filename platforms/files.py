@@ -63,14 +63,3 @@ def measure_free_space(path: Path) -> FreeSpace:
         return FreeSpace(shutil.disk_usage(path).free, None)
     disk = os.statvfs(path)
     return FreeSpace(disk.f_bavail * disk.f_frsize, disk.f_favail if disk.f_files else None)
-
-
-def make_absolute(path: str) -> str:
-    """Join a path to the working directory without touching the disk, so that an event loop may call this.
-
-    Any `..` stays, since it may follow a link. Raise FileNotFoundError if the working directory has been deleted.
-    """
-    if sys.platform == "win32":  # each drive has a working directory of its own
-        return os.path.abspath(path)  # noqa: PTH100 - `Path.absolute` ignores that
-    # Detectors of blocking calls reject `abspath` and `getcwd`, although neither waits for anything.
-    return str(Path(path) if path.startswith("/") else Path(os.fsdecode(os.getcwdb()), path))  # noqa: PTH109

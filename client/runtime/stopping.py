@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Final
 
 from ...platforms import native
-from ...platforms.files import O_NONBLOCK
 
 if sys.platform == "win32":
     from .windows_signals import interrupt_or_exit
@@ -53,7 +52,7 @@ def is_handled(status: Path, signum: int) -> bool | None:
 
 def _read_without_blocking(path: Path) -> bytes:
     """Read a file in /proc, in a way that detectors of blocking calls accept in an event loop."""
-    fd = native.open_fd(path, os.O_RDONLY | O_NONBLOCK)
+    fd = native.open_fd(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0))  # Windows has neither
     try:
         return b"".join(iter(partial(native.read, fd, 1 << 16), b""))
     finally:

@@ -15,7 +15,7 @@ from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, OpenSession
 from ...core.wire.labels import add_label
 from ...core.wire.resources import Resource
 from ...core.wire.validation import check_flag, check_operation
-from ...platforms.files import make_absolute
+from ...platforms.event_loops import make_absolute
 from ...transport.local.endpoint import find_directory, parse_endpoints, pin_directory
 from ..durations import Duration, to_milliseconds
 from ..errors import BadRequest

@@ -8,8 +8,7 @@ from typing import Final
 
 from ...core.endpoints import parse_list
 from ...core.errors import BadRequest
-from ...platforms.event_loops import running_loop_id
-from ...platforms.files import make_absolute
+from ...platforms.event_loops import make_absolute, running_loop_id
 
 PREFIX: Final = "local:"
 
