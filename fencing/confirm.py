@@ -103,7 +103,7 @@ def to_row_name(name: object) -> str:
         raise BadRequest(f"name must be a string, or a tuple of strings for a path, got {type(name).__name__}")
     for segment in name:
         if not isinstance(segment, str):
-            raise BadRequest(f"each segment of a path must be a string, got {segment!r:.80}; convert it with str()")
+            raise BadRequest(f"each segment of a path must be a string, got {segment!r:.80}; pass the lease's `path`")
     return "/".join(name)
 
 
