@@ -88,6 +88,8 @@ class Fence:
         the next commit. So the service is asked while the path is locked. A successor with an older snapshot fails on
         the new row version in PostgreSQL, and on any commit in SQLite.
         """
+        self.is_overtaken = False
+        """Whether another holder has committed while the path was unlocked. Locking it again erases the evidence."""
         prefix = namespace_prefix(namespace)
         *above, own = [prefix + escape_marker(name) for name in accumulate(path, "{}/{}".format)]
         self.name = own
@@ -148,11 +150,12 @@ class PathGuard(SqlGuard):
         """
         validate(fence.name, fence.token)
         found = self._lock_path(connection, fence, earlier)
+        fence.is_overtaken |= earlier is not None and found.own != fence.token and found != earlier
         is_in_doubt = found.newest_related > fence.token or (fence.is_reused and found is not UNREAD)
         if is_in_doubt and not fence.is_held():
             reject_if_stale(fence.name, fence.token, found.newest_related)
             raise fence.make_lost_error(found.own)
-        if earlier and found.own != fence.token and found != earlier:  # the locks were lost, and someone took them
+        if fence.is_overtaken:
             raise StaleSnapshot(fence.name)
         return earlier or found
 

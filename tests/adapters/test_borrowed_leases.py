@@ -12,7 +12,7 @@ from sqlalchemy import text
 
 import lessor
 from lessor.adapters.fences import Fences
-from lessor.fencing import GuardBusy, SqlGuard, StaleSnapshot, StaleToken
+from lessor.fencing import GuardBusy, SqlGuard, StaleSnapshot, StaleToken, resource_of
 
 from ..docs.manual import example
 from ..support import databases
@@ -140,6 +140,19 @@ def test_a_predecessor_that_commits_after_a_savepoint_is_noticed(site, job, obse
         old.write(old.read() + 1)
         old.commit()
     job.execute(f"INSERT INTO account VALUES (2, {balance})")  # PostgreSQL itself would notice an update
+    with pytest.raises(StaleSnapshot):
+        job.commit()
+
+
+@on(("sqlite", None, "session+pysqlite"), ("postgresql", None, "session+psycopg"))
+def test_a_transaction_that_has_missed_a_predecessors_commit_cannot_commit_regardless(site, job, observer):
+    (lease := observer.acquire(NAME, ttl=600)).release()
+    job.lock(NAME, ttl=600)
+    job.execute("ROLLBACK")  # unlike a savepoint, this also unlocks SQLite
+    with closing(site.database.connect()) as old, site.guard.transaction(old, resource_of(lease), lease.token):
+        pass
+    with pytest.raises(StaleSnapshot):
+        job.lock(NAME)
     with pytest.raises(StaleSnapshot):
         job.commit()
 
