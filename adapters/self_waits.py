@@ -9,7 +9,7 @@ import logging
 import threading
 import weakref
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
@@ -69,13 +69,14 @@ class OpenTransaction:
         own = [other for other in others if other.owner in (self.owner, current_thread_id())]
         if any((lock := other.locks.get(lease)) and is_blocked_by(lock) for other in own):
             raise _make_error(lease)
+        is_uncertain = len(own) < len(others)
         try:
-            with _warning_if_slow(lease):
+            with _warning_if_slow(lease) if is_uncertain else nullcontext():
                 yield
         except GuardBusy as error:
             if any(_is_same_file(self.sqlite_file, other.sqlite_file) for other in own):
                 raise _make_error(lease) from error
-            if type(error) is GuardBusy:  # a stale snapshot is no failure to wait
+            if is_uncertain and type(error) is GuardBusy:  # a stale snapshot is no failure to wait
                 error.add_note(f"{_ADVICE}.")
             raise
 
