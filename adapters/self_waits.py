@@ -98,7 +98,7 @@ def _warn(name: str, token: int) -> None:
     if is_first_warning("slow fence", name, token):
         log.warning(
             "a transaction has waited %g s in the database for the fence of %s. %s. To end such a wait with GuardBusy, "
-            "set PostgreSQL's lock_timeout, or SQLite's timeout",
+            "set PostgreSQL's lock_timeout, or SQLite's timeout, on the connection that waits",
             WARN_AFTER_S,
             name,
             _ADVICE,

@@ -4,14 +4,14 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from functools import partial
-from textwrap import indent
 from types import SimpleNamespace
 
 import pytest
-from sqlalchemy import text
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 import lessor
 from lessor.adapters.fences import Fences
+from lessor.adapters.sqlalchemy import lock_transaction
 from lessor.fencing import GuardBusy, SqlGuard, StaleSnapshot, StaleToken, resource_of
 
 from ..docs.manual import example
@@ -540,22 +540,29 @@ def test_the_guides_asyncio_import_is_finished_by_its_successor(site, observer):
     assert (second, begun) == (None, [1, 2, 2, 3, 4])
 
 
-@on(("postgresql", None, "session+asyncpg"), ("postgresql", "REPEATABLE READ", "session+psycopg_async"))
+@on(("postgresql", None, "session+asyncpg session+psycopg_async"))
 def test_the_guides_lock_timeout_ends_a_wait_and_lets_batches_commit(site, observer):
-    beginning = indent(example("SET LOCAL lock_timeout").text, " " * 20).strip()
-    source = example("# bank_import.py").text.replace("await lock_transaction(session, lease)", beginning)
-    engine = stacks.make_engine(site.database, site.stack.partition("+")[2], site.isolation)
+    exec(example("# bank_import.py").text.replace("import models", ""), names := {"models": stacks})
+    driver = site.stack.partition("+")[2]
+    [line] = [line for line in example("server_settings").text.splitlines() if driver.startswith(line.split()[-1])]
 
-    async def fetch(after):
-        return [stacks.Account(id=after + 1, balance=0)] * (after < 3)
+    async def run(line, *, reports_progress):
+        async def fetch(after):
+            if reports_progress:
+                async with AsyncSession(engine) as second:
+                    await lock_transaction(second, leases[-1])
+            return [stacks.Account(id=after + 1, balance=0)] * (after < 3)
 
-    def run(source):
-        exec(source.replace("import models", ""), names := {"models": stacks, "text": text})
-        asyncio.run(names["import_accounts"](engine, fetch))
+        scope = {"create_async_engine": create_async_engine, "url": stacks.make_engine(site.database, driver).url}
+        exec(line, scope)
+        engine, leases = scope["engine"], []
+        names["lock_transaction"] = lambda session, lease: leases.append(lease) or lock_transaction(session, lease)
+        try:
+            await names["import_accounts"](engine, fetch)
+        finally:
+            await engine.dispose()
 
-    with closing(site.database.connect()) as other:
-        other.execute("LOCK TABLE lessor_fencing")
-        with pytest.raises(GuardBusy):
-            run(source.replace("30s", "1ms"))
-    run(source)
+    with pytest.raises(GuardBusy):
+        asyncio.run(run(line.replace("30s", "100ms"), reports_progress=True))
+    asyncio.run(run(line, reports_progress=False))
     assert site.database.run("SELECT count(*) FROM account") == [(3,)]

@@ -8,7 +8,6 @@ from typing import Final
 
 from ...core.endpoints import parse_list
 from ...core.errors import BadRequest
-from ...platforms.event_loops import make_absolute, running_loop_id
 
 PREFIX: Final = "local:"
 
@@ -16,37 +15,21 @@ _LOCAL: Final = re.compile(r"\s*local:(?!\d+/?\s*$)")  # local:7411 is a port on
 
 _PATH: Final = re.compile(r"\s*(?:[A-Za-z]:|\.\.?|~)?[/\\]")
 
-_targets: Final[dict[Path, Path]] = {}
-"""Where `resolve_links` has found links to lead. A deployment that changes one must not move this process's locks."""
-
 
 def pin_directory(endpoints: str) -> str:
-    """Make the path in `local:DIR` independent of the working directory. Return other endpoints unchanged.
-
-    This also resolves links, except in an event loop, which must not wait for the disk. So call `resolve_links` before
-    you use the directory.
-    """
+    """Make the path in `local:DIR` independent of the working directory. Return other endpoints unchanged."""
     if not any(map(_LOCAL.match, endpoints.split(","))):
         return endpoints
     path = endpoints.strip().removeprefix(PREFIX)
     if not path or "\0" in path:
         raise BadRequest("local: must be followed by a directory, as in local:/var/lib/shop/locks")
     try:
-        path = make_absolute(os.path.expanduser(path))  # noqa: PTH111 - never raises
+        path = os.path.realpath(os.path.expanduser(path))  # noqa: PTH111 - never raises
     except FileNotFoundError:
         raise BadRequest(f"the working directory has been deleted; use an absolute path instead of {path!r}") from None
-    if running_loop_id() is None:
-        path = str(_targets.get(Path(path)) or os.path.realpath(path))
     if "," in path:
         raise BadRequest(f"local:DIR must be the only endpoint, with no comma in its full path, got {path!r:.200}")
     return PREFIX + path
-
-
-def resolve_links(directory: Path) -> Path:
-    """Return the real path of a pinned directory. This may block."""
-    if directory not in _targets and (target := Path(os.path.realpath(directory))) != directory:
-        _targets.setdefault(directory, target)
-    return _targets.get(directory, directory)
 
 
 def parse_endpoints(endpoints: str) -> list[str]:
