@@ -234,13 +234,16 @@ def test_a_celery_child_leaves_the_leases_of_a_live_daemon_thread(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("lock", ['client.lock("x")', 'client.cached_lock("x", ttl=600, idle=600, tenure=600)'])
 def test_a_celery_child_ends_its_sessions_if_its_daemon_threads_hold_nothing(
-    observer: lessor.Client, tmp_path: Path
+    observer: lessor.Client, tmp_path: Path, lock: str
 ) -> None:
     pytest.importorskip("billiard")
-    work = """
+    work = f"""
         def work():
-            client.acquire("x").release()
+            kept.append({lock})
+            with kept[-1]:
+                pass
             stay()
         """
     run(CELERY_CHILD.format(textwrap.dedent(work)), observer, tmp_path)
