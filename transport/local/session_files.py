@@ -17,10 +17,14 @@ from ...platforms import native
 from ...platforms.file_locks import try_lock, unlock
 from ...platforms.file_systems import require_reliable_locks
 from ...platforms.files import O_BINARY, O_NOFOLLOW, O_NONBLOCK
+from ...platforms.posix import register_at_fork
 
 FOLDER: Final = "node.sessions"
 
 _NAME: Final = re.compile(r"([0-9]{1,18})-([0-9]{1,18})-([0-9]{1,19})")
+
+_ATTEMPTS_MAX: Final = 100
+"""A program that never stops forking gets its file anyway. At worst, the TTL then applies after its death."""
 
 Attachment = tuple[int, int, int]
 """A session, how often it has been taken over, and the proof of the client that has it now."""
@@ -50,9 +54,7 @@ class SessionFile:
     def __init__(self, path: Path, mode: int, origin: bytes = b"", secret: bytes = b"") -> None:
         """Create and lock the file, or raise OSError."""
         self._path = path
-        self._fd = fd = native.open_fd(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | O_BINARY, mode)
-        self._stat = os.fstat(fd)
-        _open_files.add(self)
+        fd = self._create(mode)
         try:
             if sys.platform != "win32":
                 os.fchmod(fd, mode)
@@ -62,6 +64,18 @@ class SessionFile:
         except OSError:
             self.remove()
             raise
+
+    def _create(self, mode: int) -> int:
+        """A child that another thread forks before the file is listed would never close it, and so share its lock."""
+        for attempts_left in reversed(range(_ATTEMPTS_MAX)):
+            forks_ended = _forks.ended
+            self._fd = native.open_fd(self._path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | O_BINARY, mode)
+            self._stat = os.fstat(self._fd)
+            _open_files.add(self)
+            if _forks.begun == forks_ended or not attempts_left:
+                break
+            self.remove()
+        return self._fd
 
     def remove(self) -> None:
         """Withdraw the file, so that the end of this process no longer ends the session."""
@@ -95,7 +109,25 @@ class SessionFile:
         return False
 
 
+class _Forks:
+    """Counts this process's forks. Other threads can run between a fork and its hooks, so both ends are counted."""
+
+    begun = ended = 0
+
+    def begin(self) -> None:
+        self.begun += 1
+
+    def end(self) -> None:
+        self.ended += 1
+
+    def end_all(self) -> None:
+        self.ended = self.begun
+
+
 _open_files: set[SessionFile] = set()
+_forks: Final = _Forks()
+
+register_at_fork(before=_forks.begin, after_in_parent=_forks.end, after_in_child=_forks.end_all)
 
 
 def close_inherited_files() -> None:
