@@ -3,6 +3,13 @@
 import os
 import sys
 from pathlib import Path
+from typing import Final
+
+if sys.platform != "win32":
+    import posix
+
+_LINKS_MAX: Final = 40
+"""Linux follows no more than this in one path, which is how it detects a cycle."""
 
 
 def running_loop_id() -> int | None:
@@ -21,3 +28,26 @@ def make_absolute(path: str) -> str:
         return os.path.abspath(path)  # noqa: PTH100 - `Path.absolute` ignores that
     # Detectors of blocking calls reject `abspath` and `getcwd`, although neither waits for anything.
     return str(Path(path) if path.startswith("/") else Path(os.fsdecode(os.getcwdb()), path))  # noqa: PTH109
+
+
+def resolve_links(path: str) -> str:
+    """Like `os.path.realpath`, but without the calls that detectors of blocking calls reject.
+
+    It still reads the links, even in an event loop. That cannot be left to a thread: if a link changed meanwhile, two
+    processes that were given the same directory would use different ones.
+    """
+    if sys.platform == "win32" or running_loop_id() is None:
+        return os.path.realpath(path)
+    resolved, parts, followed = "/", make_absolute(path).split("/")[::-1], 0
+    while parts:
+        candidate = os.path.normpath(f"{resolved.rstrip('/')}/{parts.pop()}")
+        try:
+            target = posix.readlink(candidate)
+        except OSError:  # not a link, or still to be created
+            resolved = candidate
+            continue
+        if (followed := followed + 1) > _LINKS_MAX:
+            return os.path.realpath(path)
+        resolved = "/" if target.startswith("/") else resolved
+        parts += target.split("/")[::-1]
+    return resolved

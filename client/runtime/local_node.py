@@ -17,7 +17,6 @@ from ...platforms.users import get_user, warn_unless_private
 from ...transport.local import loopback, unix_sockets
 from ...transport.local.detach import spawn_detached
 from ...transport.local.directory import POLL_S, TIMEOUT_S, AbandonedDirectory, LocalDirectory, UnusableDirectory
-from ...transport.local.endpoint import resolve_links
 from ...transport.local.location import Location
 from .interpreter import build_isolated_command
 
@@ -41,7 +40,7 @@ def ensure_node(path: Path, known: Location | None = None, *, may_create: bool =
 
     `known` is the result of an earlier call.
     """
-    directory, deadline = LocalDirectory(resolve_links(path)), time.monotonic() + TIMEOUT_S
+    directory, deadline = LocalDirectory(path), time.monotonic() + TIMEOUT_S
     refusals = 0
     with directory.explain_errors():
         if not may_create:

@@ -8,7 +8,6 @@ from functools import partial
 from pathlib import Path
 
 from ...core.wire.commands import derive_proof
-from ...transport.local.endpoint import resolve_links
 from ...transport.local.location import Location
 from ...transport.local.session_directory import SessionDirectory
 from ...transport.local.session_files import FOLDER, Attachment, SessionFile, close_inherited_files, create_local_file
@@ -83,7 +82,7 @@ class LocalPresence(Presence):
             self.worker.run(partial(self._create, attachment))
 
     def _create(self, attachment: Attachment) -> None:
-        folder = resolve_links(self._directory) / FOLDER
+        folder = self._directory / FOLDER
         try:
             self._file = create_local_file(folder, attachment)
         except FileNotFoundError:

@@ -5,12 +5,15 @@ import os
 import subprocess
 import sys
 import threading
+from itertools import product
 
 import pytest
 
 import lessor
 import lessor.aio
 from lessor.client.shared import presence
+from lessor.platforms.event_loops import resolve_links
+from lessor.transport.local.endpoint import pin_directory
 
 from ..support.children import read_program
 from ..support.platforms import needs_linux
@@ -56,17 +59,40 @@ def test_no_claim_is_sent_before_its_session_has_a_file(directory, endpoint, mon
         asyncio.run(main())
 
 
-def test_a_link_is_resolved_once_even_if_an_event_loop_was_first(directory, tmp_path):
+def test_a_client_keeps_the_directory_that_a_link_led_to_when_it_was_created(directory, tmp_path):
     directory.path.mkdir()
     (link := tmp_path / "current").symlink_to(directory.path)
 
-    async def take_token():
-        async with lessor.aio.connect(f"local:{link}") as client, client.lock("x") as lease:
-            return lease.token
+    async def main():
+        async with lessor.aio.connect(f"local:{link}") as client:
+            link.unlink()
+            link.symlink_to(os.devnull)
+            with pytest.raises(lessor.AcquireTimeout):
+                await client.acquire("x", timeout=0)
+        assert pin_directory(f"local:{link}") == f"local:{os.devnull}", "a later client resolves it again"
 
-    first = asyncio.run(take_token())
-    link.unlink()
-    link.symlink_to(os.devnull)
-    assert asyncio.run(take_token()) > first
-    with lessor.connect(f"local:{link}") as client, client.lock("x") as lease:
-        assert lease.token > first
+    with lessor.connect(f"local:{link}") as holder, holder.lock("x", ttl=600):
+        asyncio.run(main())
+
+
+def test_a_path_is_resolved_in_an_event_loop_as_it_is_outside(tmp_path, monkeypatch):
+    (tmp_path / "a" / "b").mkdir(parents=True)
+    (tmp_path / "file").touch()
+    links = {"absolute": tmp_path / "a" / "b", "relative": "a/b", "a/up": "../relative", "dangling": "nowhere/x"}
+    for name, target in links.items():
+        (tmp_path / name).symlink_to(target)
+    (tmp_path / "loop").symlink_to("loop")
+    monkeypatch.chdir(tmp_path)
+    parts = [*links, "a", "file", "missing", "..", ".", "./"]
+    paths = [start + "/".join(each) for each in product(parts, repeat=3) for start in ("", f"/{tmp_path}/")]
+    paths += ["loop", "/.."]
+
+    async def resolve_all():
+        return [resolve_links(path) for path in paths]
+
+    assert asyncio.run(resolve_all()) == [os.path.realpath(path) for path in paths]
+
+
+def test_a_child_that_is_forked_while_a_session_file_is_opened_does_not_keep_it_locked(tmp_path):
+    program = read_program(__file__, "fork_while_opening.py")
+    assert subprocess.check_output([sys.executable, "-c", program, tmp_path], text=True) == "[(1, 2, 3)]\n"

@@ -8,6 +8,7 @@ from typing import Final
 
 from ...core.endpoints import parse_list
 from ...core.errors import BadRequest
+from ...platforms.event_loops import resolve_links
 
 PREFIX: Final = "local:"
 
@@ -24,7 +25,7 @@ def pin_directory(endpoints: str) -> str:
     if not path or "\0" in path:
         raise BadRequest("local: must be followed by a directory, as in local:/var/lib/shop/locks")
     try:
-        path = os.path.realpath(os.path.expanduser(path))  # noqa: PTH111 - never raises
+        path = resolve_links(os.path.expanduser(path))  # noqa: PTH111 - never raises
     except FileNotFoundError:
         raise BadRequest(f"the working directory has been deleted; use an absolute path instead of {path!r}") from None
     if "," in path:

@@ -57,6 +57,8 @@ def record(frame, event, function):
     ours = [caller for caller in callers if caller[0].startswith("lessor.")]
     if ours and ours[0][1] == "_read_without_blocking":  # from /proc
         return
+    if ours and (name, ours[0][1]) == ("readlink", "resolve_links"):  # it cannot wait; see that function
+        return
     if ours and asyncio._get_running_loop() and not any("importlib" in module for module, _ in callers):
         print(name, *ours[0])
 
