@@ -6,7 +6,6 @@ from dataclasses import replace
 from typing import Any, Final
 
 from ...client.ops.status import ClusterStatus, change_member, query_status
-from ...core.diagnostics.addresses import describe_rival
 from ...core.diagnostics.releases import describe_old_release
 from ...core.endpoints import normalize
 from ...core.errors import BadRequest, LessorError
@@ -32,8 +31,7 @@ including that node, can reach each other at the resulting addresses. The timeou
 copy of the state advances.
 """
 UPDATE_NOTES: Final = """
-The change is not applied until the other members can reach the node at its new address, nor while the node there
-follows another leader.
+The change is not applied until the other members can reach the node at its new address.
 """
 CONDITIONS: Final = {"add": NEW_NODE_NOTES, "replace": NEW_NODE_NOTES, "update": UPDATE_NOTES}
 EXAMPLES: Final = """
@@ -158,12 +156,6 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
     command = f"member {options.kind}"
     deadline, progress = time.monotonic() + options.request_timeout, Progress(command)
     leader, leader_endpoint = _wait_for_leader(options.endpoints, deadline, ignore_node=options.node)
-    while options.kind == "update" and (rival := _find_rival(options.endpoint, leader)):
-        if time.monotonic() >= deadline:
-            raise _MemberError(f"timed out after {options.request_timeout:g} s: {rival}")
-        progress.show(rival)
-        time.sleep(POLL_INTERVAL_S)
-        leader, leader_endpoint = _wait_for_leader(options.endpoints, deadline, ignore_node=options.node)
     request, initial_epoch = _build_request(options, leader, deadline, progress), leader.epoch
     endpoints = [*dict.fromkeys([*options.endpoints, leader_endpoint, *filter(None, [request.endpoint])])]
     watch, watch_at = CopyWatch(), 0.0
@@ -203,11 +195,6 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
     if is_changed and not options.json:
         print_error(command, f"{OUTCOMES[options.kind]} node {options.node}")
     return leader
-
-
-def _find_rival(endpoint: str, leader: StatusResponse) -> str:
-    """Ask from here, because the leader's own check would already do the damage. Only its peers need to reach it."""
-    return describe_rival(endpoint, query_status([endpoint], POLL_TIMEOUT_S).nodes[0].response, leader)
 
 
 def _build_request(

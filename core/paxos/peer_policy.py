@@ -191,6 +191,7 @@ class PeerPolicy:
         """If the sender is in a later epoch, record its addresses and return the news for the proposer."""
         if origin.cluster and hello.to_incarnation == self.settings.incarnation != 0:
             self.bind(origin.cluster)  # an initial member may have missed the slot that assigned the identity
+        self.withheld.reclaim(origin.addresses)
         is_withheld = origin.node in self.withheld.find(self.membership)
         if is_withheld and self.classify(origin) in (SenderKind.MEMBER, SenderKind.CATCH_UP_SOURCE):
             self.withheld.receive_announcement(origin.node, origin.addresses, self.membership)

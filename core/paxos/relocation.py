@@ -16,10 +16,11 @@ copy that dials the originals costs them only one member, and must not make the 
 A node that joins the copies withholds the addresses that it finds in their log in the same way. The leader replaces all
 withheld addresses in its first change of members, or refuses the change. If some were left, a node that restarted would
 no longer withhold them, and the originals would even adopt the copies' log, as it is in a later epoch. Once replaced,
-an address is like any other: it is dialed only if an operator gives it to a member again.
+an address can be given to a member again, but only after a node has announced it. The originals never contact their
+copies, so that node is not one of them. This is remembered until the leader restarts.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from .. import endpoints
 from ..ballot import quorum
@@ -42,7 +43,8 @@ class WithheldAddresses:
         self._configured = configured
         # The learner writes this. A pair stays, with the epoch that replaced it, for roles that are still behind.
         self._suspect_until: dict[tuple[int, str], int] = {}
-        self.trusted: frozenset[tuple[int, str]] = frozenset()  # written by the proposer, as is the probe
+        self.trusted: frozenset[tuple[int, str]] = frozenset()  # written by the proposer, as are the next two
+        self._reclaimed: frozenset[str] = frozenset()  # replaced addresses that a node has announced since
         self._probe: Probe | None = None
 
     def suspect(self, membership: Membership) -> None:
@@ -88,6 +90,18 @@ class WithheldAddresses:
             trusted = trusted.union(withheld.items())
         self.trusted = trusted
 
+    def reclaim(self, addresses: Sequence[str]) -> None:
+        """Handle the addresses in any node's hello, since one that is about to join is no member yet."""
+        if found := {address for address in addresses if self.is_unclaimed(address)}:
+            self._reclaimed |= found
+
+    def is_unclaimed(self, address: str) -> bool:
+        """Return whether an address was replaced while it was withheld, and nothing has shown it to be safe since."""
+        return address not in (*self._reclaimed, *self._configured.values()) and any(
+            pair[1] == address and until != INT_MAX and pair not in self.trusted
+            for pair, until in self._suspect_until.items()
+        )
+
     def make_own_probe(self, random: float) -> Probe:
         """Return the message to send to this node's own withheld address. `random` identifies the process."""
         self._probe = self._probe or Probe(self._node, 1 + int(random * 2**53), int(Role.PROPOSER))
@@ -113,26 +127,34 @@ def check_not_withheld(
             )
 
 
+def describe_unclaimed(node: int, address: str) -> str:
+    return (
+        f"node {node} has not contacted the leader from {address}, a former address that may still belong to a cluster "
+        f"which this one was copied from; start node {node} there, with that address and its peers' in --cluster"
+    )
+
+
 def find_replacements(
-    members: Members, withheld: Mapping[int, str], configured: Mapping[int, str], leader: int
+    members: Members, withheld: Mapping[int, str], configured: Mapping[int, str], leader: int, heard: Collection[int]
 ) -> dict[int, str]:
     """Return the address from `--cluster` for each planned member that still has a withheld one.
 
-    Raises `BadRequest` unless there is one for all of them.
+    Raises `BadRequest` unless there is one for all of them. A member that is down and unlisted gets no address instead,
+    or else two such members would prevent each other's removal.
     """
     nodes = [voter.node for voter in members.voters if withheld.get(voter.node) == voter.endpoint]
     for node in nodes:
-        if node not in configured:
+        if node not in configured and node in heard:
             raise BadRequest(describe_bad_replacement("it is not listed there", node, withheld[node], leader))
-        if endpoints.is_wildcard(configured[node]):  # probes would pass if all nodes share a machine
+        if endpoints.is_wildcard(configured.get(node, "")):  # probes would pass if all nodes share a machine
             problem = f"{configured[node]} is an address to listen on, which belongs in --bind"
             raise BadRequest(describe_bad_replacement(problem, node, withheld[node], leader))
-    return {node: configured[node] for node in nodes}
+    return {node: configured.get(node, "") for node in nodes}
 
 
 def describe_bad_replacement(problem: str, node: int, stored: str, leader: int, alternative: str = "") -> str:
     return (
         f"the --cluster of node {leader}, the leader, differs for every member, so this change would also replace "
-        f"{stored} with the address that it gives for node {node}, but {problem}; {alternative}correct that "
-        f"--cluster and restart node {leader}"
+        f"{stored} with the address that it gives for node {node}, but {problem}; {alternative}first run "
+        f"`lessor member update {node} ENDPOINT`, or correct that --cluster and restart node {leader}"
     )

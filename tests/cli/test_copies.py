@@ -70,8 +70,11 @@ def test_copies_of_all_members_form_a_cluster_of_their_own_and_can_change_its_me
     for cluster in (moved[3], site.endpoints):
         with lessor.connect(cluster) as client, client.lock("has a leader", timeout=60):
             pass
-    undo = ("member", "update", "2", site.addresses[2], "--endpoints", moved[3], "--request-timeout", "0.5")
-    until(lambda: "another copy of this cluster" in run(*undo).err, "the original to be recognized")
+    undo = ChangeMember(1, ChangeKind.UPDATE, 2, site.addresses[2], 0, epoch + 1)
+    until(
+        lambda: any("was copied from" in change_member(each, undo, 60).response.progress for each in moved.values()),
+        "the leader to avoid the original's address",
+    )
     copies[2].stop()
     boot_copy(site, 2, moved)
     with lessor.connect(moved[2]) as client:

@@ -1,11 +1,7 @@
-"""Diagnoses for nodes that withhold the stored addresses, and for an original and its copy."""
-
-from dataclasses import replace
+"""Diagnoses for nodes that withhold the stored addresses."""
 
 import pytest
 
-from lessor.core.ballot import Ballot
-from lessor.core.diagnostics.addresses import describe_rival
 from lessor.core.diagnostics.conditions import find_outage
 from lessor.core.diagnostics.diagnosis import diagnose_cluster
 
@@ -40,10 +36,3 @@ def test_one_node_that_is_cut_off_explains_the_outage_even_if_it_lags():
 def test_the_addresses_are_not_blamed_if_a_majority_has_been_found(changes):
     moved = withholding(1, **changes)
     assert CURE not in str([moved.conditions, diagnose_cluster({"a": moved})])
-
-
-def test_only_a_node_of_the_same_cluster_with_another_leader_is_a_rival():
-    leader, original = status(1), status(2, ballot=Ballot(9, 1))
-    assert "another copy" in describe_rival("tcp://h2:1", original, leader)
-    for harmless in (None, status(2), replace(original, leader=0), replace(original, identity=78)):
-        assert not describe_rival("tcp://h2:1", harmless, leader)

@@ -7,7 +7,9 @@ import pytest
 from lessor.core.effects import Role
 from lessor.core.gateway import StatusUpdate
 from lessor.core.paxos.membership import resolve_membership
+from lessor.core.paxos.peer_policy import Origin
 from lessor.core.wire.entries import Members, Voter
+from lessor.core.wire.messages import PeerHello
 from lessor.core.wire.requests import ChangeKind, ChangeMember
 
 from ...support.tiers import mostly_slow
@@ -53,11 +55,12 @@ def test_every_withheld_address_is_replaced_even_if_a_member_is_down(change, dow
     assert [voter for voter in network.outcome(change).voters if voter.endpoint != at(voter.node)] == []
 
 
-def test_a_cluster_with_two_dead_members_can_be_repaired():
+@pytest.mark.parametrize(("options", "address"), [({}, at(5)), ({4: None, 5: None}, "")])
+def test_a_cluster_with_two_dead_members_can_be_repaired(options, address):
     change = ChangeMember(1, ChangeKind.REMOVE, 4, "", 0, 1)
-    network = start_moved(change)
+    network = start_moved(change, options=options)
     del network.hosts[at(4)], network.hosts[at(5)]
-    assert [voter.endpoint for voter in network.outcome(change).voters] == [at(1), at(2), at(3), at(5)]
+    assert [voter.endpoint for voter in network.outcome(change).voters] == [at(1), at(2), at(3), address]
 
 
 @every_change
@@ -76,6 +79,7 @@ def test_a_change_is_refused_if_the_leaders_options_cannot_replace_an_address(ch
     assert not network.to_proposer
     assert "--cluster" in refusal
     assert former(node) in refusal
+    assert f"lessor member update {node} ENDPOINT" in refusal
 
 
 @every_change
@@ -104,3 +108,25 @@ def test_an_update_overrides_a_wrong_option_for_that_member():
 def test_no_node_can_be_given_a_withheld_address(change, owner):
     refusal = start_moved(change).send(replace(change, endpoint=former(owner))).refusal
     assert f"already stored for node {owner}" in refusal
+
+
+@pytest.mark.parametrize("change", [change for change in CHANGES if change.endpoint])
+def test_a_former_address_is_not_dialed_until_a_node_has_announced_it(change):
+    """The original of a copied cluster may still be there, and would adopt the copies' log."""
+    change = replace(change, endpoint=former(2), epoch=2)
+    network = start_moved(change)
+    network.recorded = Members(2, tuple(replace(voter, endpoint=at(voter.node)) for voter in network.recorded.voters))
+    for node in range(1, 6):
+        gateway = network.hosts[at(node)]
+        if not gateway.policy.settings.joined:
+            gateway.policy.change_members(resolve_membership(network.recorded, (), node, 11 * node, joined=False))
+    policy = network.leader.policy
+    for announced in (at(2), former(3), former(2)):
+        assert "was copied from" in network.send(change).progress
+        network.run(1000)
+        assert former(2) not in str(policy.routes)
+        origin = Origin(change.node, change.incarnation or 22, 0, True, False, 0, (announced,))
+        policy.receive_hello(origin, PeerHello(policy.settings.cluster, 1, 0, 0))
+    assert "was copied from" not in network.send(change).progress
+    network.run(1000)
+    assert former(2) in policy.routes[change.node]
