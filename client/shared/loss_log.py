@@ -16,7 +16,7 @@ INTERVAL_MS: Final = 1_000
 NAMES_MAX: Final = 10
 """How many leases a line names. It counts the others."""
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("lessor.client.shared.loss_log")
 
 
 @dataclass(slots=True)

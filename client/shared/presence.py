@@ -21,7 +21,7 @@ from ..warnings import is_first_warning
 from .death_scanner import DeathScanner
 from .file_worker import FileWorker
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("lessor.client.shared.presence")
 
 register_fork_hook(close_inherited_files)
 

@@ -17,7 +17,7 @@ BACKOFF_FACTOR: Final = 5
 INTERVAL_MS_MAX: Final = 300_000
 """The maximum interval between two warnings."""
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("lessor.client.shared.progress_log")
 
 
 class ProgressLog:
