@@ -53,7 +53,7 @@ What is built on that
 - `aio/recipes/` has elections, semaphores, singleton jobs and more. `aio/client.py` has a factory method for each, and
   `aio/default_client.py` has the calls that use the default client.
 - `aio/spread.py` shares shards among replicas. Its decisions are in `sansio/spread/`, and run in the engine.
-  `shared/spread_host.py` and each API's runner run the handlers, and `runtime/sigterm.py` delays that signal.
+  `shared/spread/spread_host.py` and each API's runner run the handlers, and `runtime/sigterm.py` delays that signal.
 - `shared/presence.py` keeps a file locked, so that this process's death frees its locks. In a session directory,
   `shared/death_scanner.py` finds the files of dead clients, and `sansio/deaths.py` reports them.
   `death_watch.py` starts that before the first request, and `sansio/cluster_checks.py` keeps an idle client informed.

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import suppress
 
 from ..durations import Duration, to_milliseconds
-from ..shared.spread_host import BaseShard
+from ..shared.spread.spread_host import BaseShard
 from .lease import Lease
 
 

@@ -10,7 +10,7 @@ from ...core.text import format_name
 from ..runtime import sigterm
 from ..sansio.spread.host import Run, Terms
 from ..sansio.spread.problems import Problem
-from ..shared.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, SpreadHost
+from ..shared.spread.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, SpreadHost
 from .connection import AsyncConnection
 from .lease import Lease
 from .loop import call_soon, is_current_loop, running_loop

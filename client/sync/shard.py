@@ -1,7 +1,7 @@
 """What a handler of the blocking `spread` is given."""
 
 from ..durations import Duration, to_milliseconds
-from ..shared.spread_host import BaseShard
+from ..shared.spread.spread_host import BaseShard
 from .lease import Lease
 
 

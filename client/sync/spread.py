@@ -11,7 +11,7 @@ from ..durations import Duration
 from ..errors import BadRequest
 from ..resources import Name
 from ..shared.client_ref import ClientRef
-from ..shared.spread_options import check_handler, find_list_function, parse_terms
+from ..shared.spread.spread_options import check_handler, find_list_function, parse_terms
 from .lease_client import LeaseClient
 from .shard import Shard
 from .spread_runner import SpreadRunner

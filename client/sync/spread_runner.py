@@ -17,7 +17,7 @@ from ...platforms.event_loops import running_loop_id
 from ..runtime import green, sigterm
 from ..sansio.spread.host import Run, Terms
 from ..shared.functions import ensure_finished
-from ..shared.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, SpreadHost, log, start_thread
+from ..shared.spread.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, SpreadHost, log, start_thread
 from .connection import BlockingConnection
 from .lease import Lease
 from .relay import Relay

@@ -261,7 +261,7 @@ def test_a_thread_that_cannot_start_is_logged_and_tried_again(start, running, mo
 
 
 def test_the_last_list_stays_while_its_function_fails(start, running, api, monkeypatch, caplog):
-    monkeypatch.setattr("lessor.client.shared.shard_list.REFRESH_S", 0.01)
+    monkeypatch.setattr("lessor.client.shared.spread.shard_list.REFRESH_S", 0.01)
     results = [OSError("no database")]
 
     def list_feeds():
@@ -286,7 +286,7 @@ def test_the_last_list_stays_while_its_function_fails(start, running, api, monke
 
 
 def test_a_list_function_that_hangs_or_returns_nothing_is_logged(start, api, monkeypatch, caplog):
-    monkeypatch.setattr("lessor.client.shared.shard_list.SLOW_MS", 0)
+    monkeypatch.setattr("lessor.client.shared.spread.shard_list.SLOW_MS", 0)
     monkeypatch.setattr(f"lessor.client.{'sync' if api is lessor else 'aio'}.spread_runner.CHECK_S", 0.01)
     may_return = threading.Event()
 

@@ -13,7 +13,7 @@ import lessor
 from lessor.client.aio import loop as aio_loop
 from lessor.client.runtime import local_node
 from lessor.client.shared import local
-from lessor.client.shared.shard_list import ShardList
+from lessor.client.shared.spread.shard_list import ShardList
 from lessor.client.sync import connection
 from lessor.platforms import native
 

@@ -50,7 +50,7 @@ client = lessor.default_client()
 with client.party("party").announce():
     (member,) = client.party("party").members()
     client.break_lease(member.token, "a test")
-    lessor.client.shared.shard_list.REFRESH_S = 0.01
+    lessor.client.shared.spread.shard_list.REFRESH_S = 0.01
     lists, done = [["a"]] * 2 + [[dt.date.min]], threading.Event()
     lessor.spread("feeds", lambda: lists.pop(0), follow, settle=0, until=done)
 

@@ -5,7 +5,7 @@ from collections import Counter
 from lessor.client.sansio.spread.formats import SHARDS_MAX, Paths
 from lessor.client.sansio.spread.host import Terms
 from lessor.client.sansio.spread.replica import Replica
-from lessor.client.shared.spread_options import parse_items
+from lessor.client.shared.spread.spread_options import parse_items
 
 from ....support.fake_service import World
 

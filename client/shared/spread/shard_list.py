@@ -4,11 +4,11 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from ...core.text import format_name
-from ..clock import now_ms
-from ..runtime import green
-from ..sansio.spread.formats import Key, Paths
-from ..sansio.spread.host import Item
+from ....core.text import format_name
+from ...clock import now_ms
+from ...runtime import green
+from ...sansio.spread.formats import Key, Paths
+from ...sansio.spread.host import Item
 from .spread_options import collect_names, parse_items
 
 REFRESH_S: Final = 5.0

@@ -8,20 +8,20 @@ from functools import partial
 from importlib import import_module
 from typing import Any, Final
 
-from ...core.text import format_name
-from ...core.wire.events import DATA_CHANGED, DELETED, OWNERS_CHANGED
-from ..errors import ClientClosed, LeaseLost, LessorError, LockMisused, NotHeldError, Unavailable
-from ..runtime import green
-from ..sansio.records import LeaseRecord
-from ..sansio.spread.formats import Key
-from ..sansio.spread.host import Item, Run, Terms
-from ..sansio.spread.problems import Problem
-from ..sansio.spread.replica import Replica
-from ..states import LeaseState
-from .callbacks import import_traceback_modules
-from .connection import BaseConnection
-from .lease import BaseLease
-from .notify import make_subscriber, run_inline
+from ....core.text import format_name
+from ....core.wire.events import DATA_CHANGED, DELETED, OWNERS_CHANGED
+from ...errors import ClientClosed, LeaseLost, LessorError, LockMisused, NotHeldError, Unavailable
+from ...runtime import green
+from ...sansio.records import LeaseRecord
+from ...sansio.spread.formats import Key
+from ...sansio.spread.host import Item, Run, Terms
+from ...sansio.spread.problems import Problem
+from ...sansio.spread.replica import Replica
+from ...states import LeaseState
+from ..callbacks import import_traceback_modules
+from ..connection import BaseConnection
+from ..lease import BaseLease
+from ..notify import make_subscriber, run_inline
 from .shard_list import ShardList
 from .spread_options import collect_names, parse_items
 
@@ -153,7 +153,7 @@ class SpreadHost:
         # Our threads would import these on first use, and a child that is forked meanwhile could hang.
         import_traceback_modules()
         import_module("uuid")
-        import_module("...transport.feed_subscriber", __package__)
+        import_module("....transport.feed_subscriber", __package__)
 
     def _join_replicas(self) -> None:
         """Give the replica its list, now or when the function has returned it."""

@@ -5,16 +5,16 @@ from collections.abc import Callable, Iterable
 from itertools import islice, pairwise
 from typing import Any
 
-from ...core import limits
-from ...core.text import format_name
-from ...core.wire.validation import check_path
-from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
-from ..errors import BadRequest
-from ..resources import Name, to_exact_resource, to_path
-from ..sansio.spread.formats import ID_BYTES, SHARDS_MAX, Key, Paths, make_key
-from ..sansio.spread.host import Item, Terms
-from .functions import accepts_arguments, is_coroutine_function, is_generator_function
-from .recipes import check_count
+from ....core import limits
+from ....core.text import format_name
+from ....core.wire.validation import check_path
+from ...durations import Duration, to_milliseconds, ttl_to_milliseconds
+from ...errors import BadRequest
+from ...resources import Name, to_exact_resource, to_path
+from ...sansio.spread.formats import ID_BYTES, SHARDS_MAX, Key, Paths, make_key
+from ...sansio.spread.host import Item, Terms
+from ..functions import accepts_arguments, is_coroutine_function, is_generator_function
+from ..recipes import check_count
 
 
 def parse_terms(
