@@ -28,7 +28,7 @@ The path of one lock
 4. `Protocol.acquire` in `sansio/protocol.py` starts to track the claim (`sansio/acquire.py`). `sansio/session.py` opens
    a session if there is none. `sansio/requests.py` numbers the request, and keeps that number through retries and
    redirects, so that the service executes it only once.
-5. The engine sends the protocol's packets through `shared/sockets.py`, and feeds it those that arrive.
+5. The engine sends the protocol's packets through `shared/engine/sockets.py`, and feeds it those that arrive.
    `actors/__init__.py` follows the request through the nodes.
 6. If the lock is taken, the claim waits for a notice of its grant. `sansio/pings.py` keeps the session alive, and polls
    the claim in case that notice is lost.
@@ -54,8 +54,8 @@ What is built on that
   `aio/default_client.py` has the calls that use the default client.
 - `aio/spread.py` shares shards among replicas. Its decisions are in `sansio/spread/`, and run in the engine.
   `shared/spread/spread_host.py` and each API's runner run the handlers, and `runtime/sigterm.py` delays that signal.
-- `shared/presence.py` keeps a file locked, so that this process's death frees its locks. In a session directory,
-  `shared/death_scanner.py` finds the files of dead clients, and `sansio/deaths.py` reports them.
+- `shared/engine/presence.py` keeps a file locked, so that this process's death frees its locks. In a session directory,
+  `shared/engine/death_scanner.py` finds the files of dead clients, and `sansio/deaths.py` reports them.
   `death_watch.py` starts that before the first request, and `sansio/cluster_checks.py` keeps an idle client informed.
 - `aio/watch.py` streams events. `aio/admin.py` and `aio/inspector.py` have the calls that keep no local state.
 

@@ -17,7 +17,7 @@ from ...client.operations import UNREACHABLE_REVISION
 from ...client.ops.serialization import serialize_event
 from ...client.ops.status import ClusterStatus, query_status
 from ...client.sansio.watch import Missed
-from ...client.shared import progress_log
+from ...client.shared.engine import progress_log
 from ...client.sync.watch import Watch
 from ...core.bookkeeping import Listing
 from ...core.wire.events import KINDS, Event

@@ -20,8 +20,8 @@ from ..runtime.engine_log import report_failure
 from ..runtime.process_exit import forget_engine, wait_at_exit
 from ..sansio.calls import run_all
 from ..sansio.protocol import Protocol
-from ..shared.loss_log import warn_about_collected_client
-from ..shared.sockets import FAILURE_RETRY_S, Pump
+from ..shared.engine.loss_log import warn_about_collected_client
+from ..shared.engine.sockets import FAILURE_RETRY_S, Pump
 from .loop import ReaderSet, call_soon, is_current_loop, running_loop
 from .preparation import Preparation
 

@@ -17,7 +17,7 @@ from ..runtime.process import register_fork_hook
 from ..sansio.calls import ResultCallback, ResultOrError
 from ..sansio.cluster import NO_HISTORY
 from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent
-from ..shared.progress_log import WatchLog
+from ..shared.engine.progress_log import WatchLog
 from .watch_io import Closed, WatchIO
 
 

@@ -12,8 +12,8 @@ from ..errors import LessorError
 from ..runtime.process import check_fork, finalize, register_fork_reset, retain_for_parent
 from ..sansio.calls import ResultCallback
 from ..sansio.watch import WatchState
-from ..shared.feed import Feed, has_context
-from ..shared.sockets import PREPARATION_POLL_MS
+from ..shared.engine.feed import Feed, has_context
+from ..shared.engine.sockets import PREPARATION_POLL_MS
 from .connection import AsyncConnection
 from .loop import ReaderSet, running_loop
 from .preparation import Preparation

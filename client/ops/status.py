@@ -33,7 +33,7 @@ from ...transport.packets import decode_packet, encode_packet
 from ...transport.resolver import resolve_hosts
 from ..sansio.cluster import UNKNOWN_KIND
 from ..shared.credentials import KeyFile, load_credentials
-from ..shared.local import to_addresses
+from ..shared.engine.local import to_addresses
 
 _Request = StatusRequest | TransferLeadership | ChangeMember | InitCluster
 """The requests to which a node responds with its status."""

@@ -15,7 +15,7 @@ from ..runtime import green
 from ..runtime.process import check_fork, finalize, register_fork_reset, retain_for_parent
 from ..sansio.calls import ResultCallback
 from ..sansio.watch import WatchState
-from ..shared.feed import Feed
+from ..shared.engine.feed import Feed
 from .connection import BlockingConnection
 
 

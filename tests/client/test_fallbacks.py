@@ -4,10 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from lessor.client.shared import local, settings
-from lessor.client.shared.feed import Feed
+from lessor.client.shared import settings
+from lessor.client.shared.engine import local
+from lessor.client.shared.engine.feed import Feed
+from lessor.client.shared.engine.presence import LocalPresence
 from lessor.client.shared.notify import run_inline
-from lessor.client.shared.presence import LocalPresence
 from lessor.transport import sockets
 from lessor.transport.feed_subscriber import FeedSubscriber
 

@@ -76,7 +76,9 @@ def count_steps(endpoints, row, size):
 
 def find_excess(endpoints, row):
     small, large = (count_steps(endpoints, row, size) for size in (SMALL, LARGE))
-    assert all(counts["lessor.client.shared.sockets Pump.step"] for counts in (small, large))  # the engine was seen
+    assert all(
+        counts["lessor.client.shared.engine.sockets Pump.step"] for counts in (small, large)
+    )  # the engine was seen
     return {
         name: (small[name], count)
         for name, count in large.items()

@@ -188,7 +188,7 @@ def test_a_client_warns_if_its_death_cannot_be_proven(client, caplog, monkeypatc
     def refuse(*_):
         raise OSError(errno.EROFS, "Read-only file system")
 
-    monkeypatch.setattr("lessor.client.shared.presence.create_local_file", refuse)
+    monkeypatch.setattr("lessor.client.shared.engine.presence.create_local_file", refuse)
     assert client.acquire("job").held
     until(lambda: "its locks last until they expire" in caplog.text, "the warning")
 

@@ -11,7 +11,7 @@ import pytest
 
 import lessor
 import lessor.aio
-from lessor.client.shared import presence
+from lessor.client.shared.engine import presence
 from lessor.platforms.event_loops import resolve_links
 from lessor.transport.local.endpoint import pin_directory
 

@@ -96,7 +96,7 @@ def test_a_slow_start_is_logged_and_a_failed_one_is_no_matter_of_keys(endpoint, 
         raise directories.UnusableDirectory("it crashed")
 
     monkeypatch.setattr("lessor.client.runtime.local_node._start", start)
-    monkeypatch.setattr("lessor.client.shared.sockets.LOCAL_START_MS", 0)
+    monkeypatch.setattr("lessor.client.shared.engine.sockets.LOCAL_START_MS", 0)
     with lessor.connect(endpoint) as client, pytest.raises(lessor.DirectoryUnusable, match="it crashed"):
         client.acquire("job")
 

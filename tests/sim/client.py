@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.sansio.requests import Packet
-from lessor.client.shared.sockets import SUSPEND_MS
+from lessor.client.shared.engine.sockets import SUSPEND_MS
 from lessor.core.effects import ClientConnection
 
 from .clock import MS, Clock

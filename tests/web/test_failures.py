@@ -13,7 +13,7 @@ from websockets.exceptions import InvalidStatus
 import lessor
 from lessor.client.aio.client import Client, connect
 from lessor.client.aio.inspector import Inspector
-from lessor.client.shared.sockets import Pump
+from lessor.client.shared.engine.sockets import Pump
 from lessor.web import clients
 
 from ..cli.commands import DEAD_ENDPOINT

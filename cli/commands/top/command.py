@@ -6,7 +6,7 @@ import sys
 import time
 from typing import Final
 
-from ....client.shared import progress_log
+from ....client.shared.engine import progress_log
 from ... import exit_codes
 from ...connection import connect_client
 from ...errors import guard_import

@@ -21,10 +21,10 @@ from ...sansio.acquire import WITHDRAW_GRACE_MS
 from ...sansio.lease_cache import LeaseCache, Turn
 from ...shared import task_leases
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
+from ...shared.engine.loss_log import warn_about_collection
 from ...shared.functions import warn_about_placeholders
 from ...shared.holds import Hold
 from ...shared.lease import was_released
-from ...shared.loss_log import warn_about_collection
 from ...shared.recipes import check_name_and_ttl
 from ..base_lock import BaseLock
 from ..lease import Lease

@@ -9,7 +9,7 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.client.sansio.records import LeaseRecord
-from lessor.client.shared import loss_log
+from lessor.client.shared.engine import loss_log
 from lessor.client.states import LeaseState, Loss
 
 from ...docs.manual import example

@@ -11,7 +11,7 @@ import lessor
 from lessor.client import clock
 from lessor.client.sansio.calls import Call
 from lessor.client.sansio.protocol import STALL_MS
-from lessor.client.shared.progress_log import ProgressLog, WatchLog
+from lessor.client.shared.engine.progress_log import ProgressLog, WatchLog
 from lessor.core.wire.commands import OpenSession, Operation, Ping
 
 from ...support.sockets import free_port

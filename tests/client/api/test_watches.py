@@ -260,7 +260,7 @@ def test_a_watch_reads_past_events_across_pages(client: lessor.Client) -> None:
 @pytest.mark.slow
 def test_a_watch_works_without_the_feed(client: lessor.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """If it believed that it had a feed, this watch would poll only after an hour."""
-    monkeypatch.setattr("lessor.client.shared.feed.for_role", lambda *_: f"tcp://127.0.0.1:{free_port()}")
+    monkeypatch.setattr("lessor.client.shared.engine.feed.for_role", lambda *_: f"tcp://127.0.0.1:{free_port()}")
     with client.watch("x") as watch:
         without_polling(watch)
         until(lambda: watch.next(timeout=0.1) is None and watch._state._poll_interval_s != 3600, "it has polled")

@@ -176,7 +176,7 @@ def test_an_asyncio_client_collected_during_a_turn_finishes_the_turn_first(
 
 PRINT_LOSS_LOG = """
 import logging, sys
-from lessor.client.shared import loss_log
+from lessor.client.shared.engine import loss_log
 loss_log.log_from_engine = logging.Logger.log  # a thread may be too late for the exit, or fail to start during it
 loss_log.log.addHandler(logging.StreamHandler(sys.stdout))
 """

@@ -12,7 +12,7 @@ import pytest
 import lessor
 from lessor.client.aio import loop as aio_loop
 from lessor.client.runtime import local_node
-from lessor.client.shared import local
+from lessor.client.shared.engine import local
 from lessor.client.shared.spread.shard_list import ShardList
 from lessor.client.sync import connection
 from lessor.platforms import native

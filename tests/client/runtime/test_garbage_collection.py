@@ -277,7 +277,7 @@ def test_a_collected_client_names_the_leases_that_it_releases(node, client, capl
 
 @pytest.fixture
 def short_interval(monkeypatch):
-    monkeypatch.setattr("lessor.client.shared.loss_log.INTERVAL_MS", 1)
+    monkeypatch.setattr("lessor.client.shared.engine.loss_log.INTERVAL_MS", 1)
 
 
 def wait_for_reports(client, caplog):

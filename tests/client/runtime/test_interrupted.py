@@ -17,7 +17,7 @@ import pytest
 
 import lessor
 from lessor.actors.embedded import Embedded
-from lessor.client.shared import feed
+from lessor.client.shared.engine import feed
 
 from ...support.children import read_program
 from ...support.waiting import until

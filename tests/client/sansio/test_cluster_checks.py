@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from lessor.client.sansio.cluster_checks import CHECK_MS, ClusterChecks
 from lessor.client.sansio.deaths import DeathReporter
-from lessor.client.shared import progress_log
+from lessor.client.shared.engine import progress_log
 from lessor.core.wire import versions
 from lessor.core.wire.commands import Ping, Validate
 

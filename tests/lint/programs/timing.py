@@ -7,7 +7,7 @@ import lessor
 from lessor.cli import polling
 from lessor.cli.app import build_parser
 from lessor.cli.commands.lock import acquire
-from lessor.client.shared import progress_log
+from lessor.client.shared.engine import progress_log
 
 
 def measure():

@@ -65,7 +65,7 @@ ADJUSTMENTS = {
         "lessor.actors.node": _set("STOP_TIMEOUT_S", PATIENCE_S),
     },
     "progress": {
-        "lessor.client.shared.progress_log": _hide("waiting for the lock service", "cannot watch", "watching"),
+        "lessor.client.shared.engine.progress_log": _hide("waiting for the lock service", "cannot watch", "watching"),
         "lessor.cli.commands.lock.acquire": _set("FIRST_WARNING_MS", 1000 * PATIENCE_S),
         "lessor.cli.polling": _set("PROGRESS_INTERVAL_S", PATIENCE_S),
         # An embedded node reports a stall in the same log that a test searches for its client's warnings.

@@ -7,17 +7,17 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from ...core.wire.commands import derive_proof
-from ...transport.local.location import Location
-from ...transport.local.session_directory import SessionDirectory
-from ...transport.local.session_files import FOLDER, Attachment, SessionFile, close_inherited_files, create_local_file
-from ..runtime.engine_log import log_from_engine
-from ..runtime.process import register_fork_hook
-from ..sansio.cluster_checks import ClusterChecks
-from ..sansio.deaths import DeathReporter
-from ..sansio.protocol import Protocol
-from ..sansio.session import Session
-from ..warnings import is_first_warning
+from ....core.wire.commands import derive_proof
+from ....transport.local.location import Location
+from ....transport.local.session_directory import SessionDirectory
+from ....transport.local.session_files import FOLDER, Attachment, SessionFile, close_inherited_files, create_local_file
+from ...runtime.engine_log import log_from_engine
+from ...runtime.process import register_fork_hook
+from ...sansio.cluster_checks import ClusterChecks
+from ...sansio.deaths import DeathReporter
+from ...sansio.protocol import Protocol
+from ...sansio.session import Session
+from ...warnings import is_first_warning
 from .death_scanner import DeathScanner
 from .file_worker import FileWorker
 

@@ -4,9 +4,9 @@ import logging
 from collections import deque
 from collections.abc import Callable
 
-from ...platforms import native
-from ...platforms.event_loops import running_loop_id
-from ..runtime.engine_log import report_failure
+from ....platforms import native
+from ....platforms.event_loops import running_loop_id
+from ...runtime.engine_log import report_failure
 
 log = logging.getLogger("lessor.client.shared.presence")
 

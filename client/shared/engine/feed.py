@@ -3,16 +3,16 @@
 import weakref
 from collections.abc import Callable
 
-from ...core.effects import Role
-from ...core.endpoints import for_role
-from ...platforms import native
-from ...transport import sockets
-from ...transport.local.endpoint import find_directory
-from ...transport.security.keys import Credentials
-from ..runtime.process import register_fork_hook
-from ..sansio.protocol import Protocol
-from ..sansio.watch import WatchState
-from .connection import BaseConnection
+from ....core.effects import Role
+from ....core.endpoints import for_role
+from ....platforms import native
+from ....transport import sockets
+from ....transport.local.endpoint import find_directory
+from ....transport.security.keys import Credentials
+from ...runtime.process import register_fork_hook
+from ...sansio.protocol import Protocol
+from ...sansio.watch import WatchState
+from ..connection import BaseConnection
 
 
 class _SharedContext:
@@ -56,7 +56,7 @@ class Feed:
         self._subscribe()
 
     def _subscribe(self) -> None:
-        from ...transport.feed_subscriber import FeedSubscriber  # noqa: PLC0415 - most clients never watch
+        from ....transport.feed_subscriber import FeedSubscriber  # noqa: PLC0415 - most clients never watch
 
         endpoints, credentials = self._protocol.endpoints, self._protocol.credentials
         node = self._local_node = self._protocol.local_node

@@ -4,11 +4,11 @@ import logging
 from dataclasses import dataclass, field
 from typing import Final
 
-from ...core.text import format_name
-from ..runtime.engine_log import log_from_engine
-from ..sansio.protocol import Protocol
-from ..sansio.records import LeaseRecord
-from ..states import Loss, format_loss
+from ....core.text import format_name
+from ...runtime.engine_log import log_from_engine
+from ...sansio.protocol import Protocol
+from ...sansio.records import LeaseRecord
+from ...states import Loss, format_loss
 
 INTERVAL_MS: Final = 1_000
 """The minimum interval between two reports. The losses in between share a line, so that they cannot flood a log."""

@@ -3,10 +3,10 @@
 import logging
 from typing import Final
 
-from ...core.wire.commands import BindSession, Ping, Renew, RenewMany, ReportDeaths, Withdraw
-from ..runtime.engine_log import log_from_engine
-from ..sansio.calls import Call
-from ..sansio.protocol import Protocol
+from ....core.wire.commands import BindSession, Ping, Renew, RenewMany, ReportDeaths, Withdraw
+from ...runtime.engine_log import log_from_engine
+from ...sansio.calls import Call
+from ...sansio.protocol import Protocol
 
 FIRST_WARNING_MS: Final = 1_000
 """The delay before the first warning, which is longer than a leader change takes."""

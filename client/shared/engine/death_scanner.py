@@ -8,11 +8,11 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from ...core import limits
-from ...platforms import native
-from ...transport.local.session_directory import UPKEEP_S, SessionDirectory
-from ...transport.local.session_files import SessionFile
-from .. import clock
+from ....core import limits
+from ....platforms import native
+from ....transport.local.session_directory import UPKEEP_S, SessionDirectory
+from ....transport.local.session_files import SessionFile
+from ... import clock
 
 SCAN_S: Final = 0.15
 """The pause between the scans of the client whose turn it is."""

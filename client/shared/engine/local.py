@@ -4,13 +4,13 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from ...core.errors import LessorError
-from ...platforms import native
-from ...transport.local.endpoint import find_directory
-from ...transport.local.location import Location
-from ..clock import now_ms
-from ..errors import DirectoryUnusable
-from .credentials import KeyFile
+from ....core.errors import LessorError
+from ....platforms import native
+from ....transport.local.endpoint import find_directory
+from ....transport.local.location import Location
+from ...clock import now_ms
+from ...errors import DirectoryUnusable
+from ..credentials import KeyFile
 
 POLL_MS: Final = 2
 """How often an engine checks whether its lookup has finished."""
@@ -24,7 +24,7 @@ _located: set[Path] = set()
 
 def locate(directory: Path, *, may_create: bool = True) -> Location:
     """Find the directory's node, starting it if necessary."""
-    from ..runtime.local_node import ensure_node  # noqa: PLC0415 - most clients never need it
+    from ...runtime.local_node import ensure_node  # noqa: PLC0415 - most clients never need it
 
     try:
         location = ensure_node(directory, may_create=may_create and directory not in _located)
@@ -46,7 +46,7 @@ class Lookup:
     """Finds the node on a thread, because an engine must keep reporting expired leases, and may share an event loop."""
 
     def __init__(self, directory: Path) -> None:
-        from ..runtime import local_node  # noqa: F401, PLC0415 - a fork during an import on the thread could deadlock
+        from ...runtime import local_node  # noqa: F401, PLC0415 - a fork during an import on the thread could deadlock
 
         self.is_abandoned = False
         """Whether the last lookup showed that the node will not come back."""
@@ -75,8 +75,8 @@ class Lookup:
         return self._result
 
     def _run(self, known: Location | None) -> None:
-        from ...transport.local.directory import AbandonedDirectory  # noqa: PLC0415 - both are already imported
-        from ..runtime.local_node import ensure_node  # noqa: PLC0415
+        from ....transport.local.directory import AbandonedDirectory  # noqa: PLC0415 - both are already imported
+        from ...runtime.local_node import ensure_node  # noqa: PLC0415
 
         try:
             self._result = ensure_node(self._directory, known)

@@ -9,17 +9,17 @@ from functools import partial
 
 import zmq
 
-from ...core import limits
-from ...core.value import value
-from ...platforms.fd_limits import NoDescriptors
-from ...transport import sockets
-from ...transport.local.endpoint import find_directory
-from ...transport.security.keys import Credentials
-from .. import clock
-from ..runtime.engine_log import log_from_engine, report_failure
-from ..sansio.protocol import STALL_MS, Protocol
-from ..sansio.redial import to_address
-from ..sansio.requests import Packet
+from ....core import limits
+from ....core.value import value
+from ....platforms.fd_limits import NoDescriptors
+from ....transport import sockets
+from ....transport.local.endpoint import find_directory
+from ....transport.security.keys import Credentials
+from ... import clock
+from ...runtime.engine_log import log_from_engine, report_failure
+from ...sansio.protocol import STALL_MS, Protocol
+from ...sansio.redial import to_address
+from ...sansio.requests import Packet
 from . import local
 from .loss_log import LossLog
 from .progress_log import BACKOFF_FACTOR, FIRST_WARNING_MS, ProgressLog, log_blocker
