@@ -55,8 +55,7 @@ What is built on that
 - `aio/spread.py` shares shards among replicas. Its decisions are in `sansio/spread/`, and run in the engine.
   `shared/spread/spread_host.py` and each API's runner run the handlers, and `runtime/sigterm.py` delays that signal.
 - `shared/engine/presence.py` keeps a file locked, so that this process's death frees its locks. In a session directory,
-  `shared/engine/death_scanner.py` finds the files of dead clients, and `sansio/deaths.py` reports them.
-  `death_watch.py` starts that before the first request, and `sansio/cluster_checks.py` keeps an idle client informed.
+  `death_watch.py` starts looking for dead clients before the first request.
 - `aio/watch.py` streams events. `aio/admin.py` and `aio/inspector.py` have the calls that keep no local state.
 
 The supporting modules

@@ -2,8 +2,8 @@
 
 from typing import Any
 
+from lessor.client.sansio.extensions.resume import LeaseResumer
 from lessor.client.sansio.records import LeaseRecord, LeaseTerms
-from lessor.client.sansio.resume import LeaseResumer
 from lessor.client.ticket import Ticket
 
 from ..support.fake_service import FakeClient, Outcome, World, delivered

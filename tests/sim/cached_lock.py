@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from lessor.client.sansio.lease_cache import LeaseCache, Turn
+from lessor.client.sansio.extensions.lease_cache import LeaseCache, Turn
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import LeaseState
 from lessor.core.wire.commands import FOREVER, Claim

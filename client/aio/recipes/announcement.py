@@ -13,8 +13,8 @@ from ....core.text import format_name
 from ....core.wire.commands import FOREVER
 from ...errors import ClientClosed, LessorError, LockMisused
 from ...runtime.engine_log import log_from_engine
+from ...sansio.extensions.standing_claim import StandingClaim
 from ...sansio.records import LeaseRecord
-from ...sansio.standing_claim import StandingClaim
 from ...shared.acquire_options import AcquireOptions
 from ...shared.notify import make_subscriber
 from ...states import LeaseState, format_loss

@@ -11,10 +11,10 @@ from ....core.wire.results import ClaimPage
 from ... import operations
 from ...errors import NotHeldError, Unavailable, expect
 from ...operations import PreparedRequest
-from ..alarm import Alarm
+from ..extensions.alarm import Alarm
+from ..extensions.standing_claim import StandingClaim
 from ..protocol import Protocol
 from ..records import LeaseRecord
-from ..standing_claim import StandingClaim
 from . import formats
 from .formats import NO_PLAN, REPLICAS_MAX, SHARDS_MAX, Key, MemberData, NewerFormat
 from .host import Host, Terms

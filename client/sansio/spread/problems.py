@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from ....core.text import format_name
-from ..alarm import Alarm
+from ..extensions.alarm import Alarm
 from ..protocol import Protocol
 
 GATHER_MS: Final = 250

@@ -8,11 +8,11 @@ from ....core.wire.resources import Mode
 from ... import operations
 from ...errors import KeyRefused, Refused, Unavailable
 from ...states import LeaseState
-from ..alarm import Alarm
 from ..calls import ResultOrError
+from ..extensions.alarm import Alarm
+from ..extensions.standing_claim import StandingClaim
 from ..protocol import Protocol
 from ..records import LeaseRecord
-from ..standing_claim import StandingClaim
 from . import formats
 from .formats import NO_PLAN, Key, MemberData, NewerFormat, Phase
 from .host import Host, Item, Run, Terms

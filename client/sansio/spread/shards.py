@@ -17,12 +17,12 @@ from ....core.wire.commands import Describe
 from ....core.wire.results import ClaimPage
 from ...errors import expect
 from ...states import LeaseState
-from ..alarm import Alarm
 from ..calls import ResultOrError
 from ..causes import NESTING_RULE
+from ..extensions.alarm import Alarm
+from ..extensions.standing_claim import RELEASE_TIMEOUT_MS
 from ..protocol import Protocol
 from ..records import Acquire, AcquireResult, LeaseRecord
-from ..standing_claim import RELEASE_TIMEOUT_MS
 from .formats import NO_PLAN, Key, Plan
 from .host import Host, Item, Run, Terms
 from .problems import REPEAT_MS, Problem, Problems

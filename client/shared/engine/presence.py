@@ -13,8 +13,8 @@ from ....transport.local.session_directory import SessionDirectory
 from ....transport.local.session_files import FOLDER, Attachment, SessionFile, close_inherited_files, create_local_file
 from ...runtime.engine_log import log_from_engine
 from ...runtime.process import register_fork_hook
-from ...sansio.cluster_checks import ClusterChecks
-from ...sansio.deaths import DeathReporter
+from ...sansio.extensions.cluster_checks import ClusterChecks
+from ...sansio.extensions.deaths import DeathReporter
 from ...sansio.protocol import Protocol
 from ...sansio.session import Session
 from ...warnings import is_first_warning

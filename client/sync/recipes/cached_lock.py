@@ -18,7 +18,7 @@ from ...resources import Name, format_resources
 from ...runtime.task_ids import refer_to_thread
 from ...runtime.with_statement import CallSite, WithStatement
 from ...sansio.acquire import WITHDRAW_GRACE_MS
-from ...sansio.lease_cache import LeaseCache, Turn
+from ...sansio.extensions.lease_cache import LeaseCache, Turn
 from ...shared import task_leases
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.engine.loss_log import warn_about_collection

@@ -8,7 +8,7 @@ import threading
 import pytest
 
 import lessor
-from lessor.client.sansio import deaths
+from lessor.client.sansio.extensions import deaths
 from lessor.core import limits
 from lessor.core.wire.commands import ReportDeaths
 from lessor.testing import Cluster

@@ -7,7 +7,7 @@ import pytest
 
 import lessor
 from lessor import AcquireTimeout, BadRequest, LockMisused
-from lessor.client.sansio.standing_claim import StandingClaim
+from lessor.client.sansio.extensions.standing_claim import StandingClaim
 from lessor.core import limits
 from lessor.core.wire.commands import FOREVER, Claim
 from lessor.core.wire.resources import Mode, Resource

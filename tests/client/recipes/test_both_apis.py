@@ -12,7 +12,7 @@ import pytest
 import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, LockMisused, NotHeldError, ServiceBusy, Unavailable
 from lessor.client.errors import ClusterTooOld
-from lessor.client.sansio.lease_cache import LeaseCache
+from lessor.client.sansio.extensions.lease_cache import LeaseCache
 from lessor.client.shared.recipes import Deadline
 from lessor.recipes import SKIPPED, GroupNotEmpty, LeadershipChanged, MemberExists, NoSuchGroup
 

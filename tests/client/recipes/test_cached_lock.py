@@ -17,7 +17,7 @@ import pytest
 import lessor
 from lessor import AcquireTimeout, BadRequest, ClientClosed, LeaseLost, LockMisused
 from lessor.actors.embedded import Embedded
-from lessor.client.sansio.lease_cache import LeaseCache
+from lessor.client.sansio.extensions.lease_cache import LeaseCache
 from lessor.recipes import CachedLock
 
 from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS

@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from lessor.client.errors import LeaseLost, Unavailable
+from lessor.client.sansio.extensions.resume import LeaseResumer
 from lessor.client.sansio.records import LeaseRecord, LeaseTerms
-from lessor.client.sansio.resume import LeaseResumer
 from lessor.client.states import LeaseState, Loss
 from lessor.client.ticket import Ticket
 from lessor.core.wire import causes

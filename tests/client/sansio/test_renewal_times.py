@@ -2,8 +2,8 @@
 
 import pytest
 
+from lessor.client.sansio.extensions.resume import LeaseResumer
 from lessor.client.sansio.records import DEFAULT_TERMS
-from lessor.client.sansio.resume import LeaseResumer
 from lessor.client.ticket import Ticket
 
 from ...support.fake_service import World

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from lessor.client.sansio.lease_cache import REVIEW_INTERVAL_MS_MIN
+from lessor.client.sansio.extensions.lease_cache import REVIEW_INTERVAL_MS_MIN
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import LeaseState
 from lessor.core.limits import CONTENDED_TENURE_MS_MAX

@@ -9,7 +9,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Final
 
-from lessor.client.sansio.deaths import FIRST_SCAN_MS_MAX, DeathReporter
+from lessor.client.sansio.extensions.deaths import FIRST_SCAN_MS_MAX, DeathReporter
 from lessor.core import limits
 
 from ..clock import MS

@@ -60,7 +60,7 @@ ADJUSTMENTS = {
         "lessor.client.aio.lease_client": _raise_client_timeout,
         "lessor.client.sync.lease_client": _raise_client_timeout,
         "lessor.client.shared.configuration": _raise_client_timeout,
-        "lessor.client.sansio.deaths": _set("FIRST_SCAN_MS_MAX", 1000 * PATIENCE_S),
+        "lessor.client.sansio.extensions.deaths": _set("FIRST_SCAN_MS_MAX", 1000 * PATIENCE_S),
         "lessor.cli.parser": _raise_command_timeout,
         "lessor.actors.node": _set("STOP_TIMEOUT_S", PATIENCE_S),
     },

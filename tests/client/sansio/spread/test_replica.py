@@ -6,10 +6,10 @@ from random import Random
 import pytest
 
 from lessor.client.errors import BadRequest
+from lessor.client.sansio.extensions.standing_claim import RELEASE_TIMEOUT_MS
 from lessor.client.sansio.spread import formats
 from lessor.client.sansio.spread.replica import HAND_OVER_MS
 from lessor.client.sansio.spread.shards import CLAIMS_AT_ONCE, REVIEWS_PER_TICK, Shards
-from lessor.client.sansio.standing_claim import RELEASE_TIMEOUT_MS
 from lessor.core import limits
 from lessor.core.wire.codec import dumps
 from lessor.core.wire.commands import ANY_VERSION, Break, Claim, CreateNamespace, NamespaceConfig, PutRegister

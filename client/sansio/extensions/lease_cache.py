@@ -18,10 +18,10 @@ from functools import partial
 from itertools import chain
 from typing import Final, Generic, TypeVar
 
-from ...core import limits
-from ...core.wire.resources import Resource
-from .protocol import Protocol
-from .records import LeaseRecord
+from ....core import limits
+from ....core.wire.resources import Resource
+from ..protocol import Protocol
+from ..records import LeaseRecord
 
 L = TypeVar("L")
 

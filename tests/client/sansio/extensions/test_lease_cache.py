@@ -1,8 +1,8 @@
 """The local queue of the blocks that share a cached lease."""
 
-from lessor.client.sansio.lease_cache import LeaseCache, Turn
+from lessor.client.sansio.extensions.lease_cache import LeaseCache, Turn
 
-from ...support.fake_service import World
+from ....support.fake_service import World
 
 
 def test_leaving_twice_does_not_end_the_next_turn() -> None:

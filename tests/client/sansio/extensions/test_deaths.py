@@ -4,15 +4,15 @@ from unittest import mock
 
 import pytest
 
-from lessor.client.sansio.deaths import DeathReporter
+from lessor.client.sansio.extensions.deaths import DeathReporter
 from lessor.core.state.commands.deaths import Deaths
 from lessor.core.wire import versions
 from lessor.core.wire.commands import BindSession, EndSession, Ping
 from lessor.core.wire.results import DeathsReported
 from lessor.core.wire.verifiers import derive_verifier
 
-from ...support.backlogs import set_budget
-from ...support.fake_service import World
+from ....support.backlogs import set_budget
+from ....support.fake_service import World
 
 SECRET = b"s" * 16
 

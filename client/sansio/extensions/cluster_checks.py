@@ -6,9 +6,9 @@ become complete, or was upgraded or replaced, and so would not report the deaths
 
 from typing import Final
 
-from ...core.wire.commands import Validate
-from .cluster import History
-from .protocol import Protocol
+from ....core.wire.commands import Validate
+from ..cluster import History
+from ..protocol import Protocol
 
 CHECK_MS: Final = 5_000
 """Longer than the default interval between pings, so that a client with a session sends nothing more."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from .protocol import Protocol
+from ..protocol import Protocol
 
 
 class Alarm:

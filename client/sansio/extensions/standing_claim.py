@@ -5,15 +5,15 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, TypeAlias
 
-from ...core.errors import LessorError
-from ...core.wire.commands import Claim
-from ...core.wire.results import ClaimStatus
-from .. import operations
-from ..errors import expect
+from ....core.errors import LessorError
+from ....core.wire.commands import Claim
+from ....core.wire.results import ClaimStatus
+from ... import operations
+from ...errors import expect
+from ..calls import ResultOrError
+from ..protocol import Protocol
+from ..records import Acquire, AcquireResult, LeaseRecord
 from .alarm import Alarm
-from .calls import ResultOrError
-from .protocol import Protocol
-from .records import Acquire, AcquireResult, LeaseRecord
 
 RETRY_MS_MIN: Final = 250
 RETRY_MS_MAX: Final = 5_000

@@ -2,13 +2,13 @@
 
 from dataclasses import replace
 
-from lessor.client.sansio.cluster_checks import CHECK_MS, ClusterChecks
-from lessor.client.sansio.deaths import DeathReporter
+from lessor.client.sansio.extensions.cluster_checks import CHECK_MS, ClusterChecks
+from lessor.client.sansio.extensions.deaths import DeathReporter
 from lessor.client.shared.engine import progress_log
 from lessor.core.wire import versions
 from lessor.core.wire.commands import Ping, Validate
 
-from ...support.fake_service import World
+from ....support.fake_service import World
 
 
 def start(world):

@@ -1,14 +1,14 @@
 """Resuming a lease from its ticket, when something happens between the validation and the adoption (P3)."""
 
 from lessor.client.errors import LeaseLost
+from lessor.client.sansio.extensions.resume import LeaseResumer
 from lessor.client.sansio.records import LeaseRecord, LeaseTerms
-from lessor.client.sansio.resume import LeaseResumer
 from lessor.client.states import LeaseState
 from lessor.client.ticket import Ticket
 from lessor.core.wire.commands import Release
 
-from ...support.fake_service import FakeClient, Outcome, World, delivered
-from ..fake_clients import finished
+from ....support.fake_service import FakeClient, Outcome, World, delivered
+from ...fake_clients import finished
 
 TTL_MS = 3_000
 

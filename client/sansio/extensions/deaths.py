@@ -6,13 +6,13 @@ The files are not handled here. Their owner calls `start` once it has made a fir
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from ...core import limits
-from ...core.wire import versions
-from ...core.wire.commands import BindSession, ReportDeaths
-from ...core.wire.results import DeathsReported, Done
-from ...core.wire.verifiers import derive_verifier
-from .calls import ResultOrError, ignore_result
-from .protocol import Protocol
+from ....core import limits
+from ....core.wire import versions
+from ....core.wire.commands import BindSession, ReportDeaths
+from ....core.wire.results import DeathsReported, Done
+from ....core.wire.verifiers import derive_verifier
+from ..calls import ResultOrError, ignore_result
+from ..protocol import Protocol
 
 FIRST_SCAN_MS_MAX: Final = 700
 """How long the first claim waits for the first scan. On a hung file system, even the shortest timeout must work."""

@@ -4,14 +4,14 @@ The client validates the token to learn the lease's details, then adopts the lea
 notifies the previous owner. If the caller stops waiting, no further request is sent and an adopted lease is released.
 """
 
-from ...core.text import format_name
-from ...core.wire.commands import Adopt, Validate
-from ...core.wire.results import ClaimPhase, ClaimStatus, NotHeld, Valid
-from ..errors import LeaseLost, to_error
-from ..ticket import Ticket
-from .calls import Callback, ResultOrError
-from .protocol import Protocol
-from .records import LeaseRecord, LeaseTerms, record_from_claim
+from ....core.text import format_name
+from ....core.wire.commands import Adopt, Validate
+from ....core.wire.results import ClaimPhase, ClaimStatus, NotHeld, Valid
+from ...errors import LeaseLost, to_error
+from ...ticket import Ticket
+from ..calls import Callback, ResultOrError
+from ..protocol import Protocol
+from ..records import LeaseRecord, LeaseTerms, record_from_claim
 
 
 class LeaseResumer:
