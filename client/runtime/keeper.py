@@ -37,7 +37,7 @@ KEEPER_DEADLINE, PARENT_DEADLINE, RENEW_UNTIL, HOLD_UNTIL, ENDED, SLOT_COUNT = r
 renewing it and to stop holding it (0 means never), and a flag that is set once it has ended.
 """
 
-KEEPER_MODULE: Final = "lessor.client.runtime.keeper_process"
+KEEPER_MODULE: Final = "lessor.client.keeper_process"
 """The module that the keeper runs. It imports the client, so importing it here would create a cycle."""
 
 POLL_INTERVAL_MS_MAX: Final = 100

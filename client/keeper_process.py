@@ -1,6 +1,6 @@
 """The keeper subprocess: renews a lease while its parent is alive, and signals the parent if the lease is lost.
 
-See `keeper.py` for the parent's side.
+See `runtime/keeper.py` for the parent's side.
 """
 
 import json
@@ -12,12 +12,9 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from ..clock import now_ms
-from ..errors import LeaseLost, LessorError
-from ..sansio.records import LeaseTerms
-from ..sync.client import connect
-from ..ticket import parse_ticket
-from .keeper import (
+from .clock import now_ms
+from .errors import LeaseLost, LessorError
+from .runtime.keeper import (
     ENDED,
     HOLD_UNTIL,
     KEEPER_DEADLINE,
@@ -27,7 +24,10 @@ from .keeper import (
     RENEW_UNTIL,
     SLOT_COUNT,
 )
-from .stopping import is_handled
+from .runtime.stopping import is_handled
+from .sansio.records import LeaseTerms
+from .sync.client import connect
+from .ticket import parse_ticket
 
 
 def main() -> int:
