@@ -39,35 +39,24 @@ The path of one lock
    passes, the lease is lost, and `shared/notify.py` tells the application.
 9. The end of the block sends a `Release` along the same path, and raises LeaseLost if the lease ended too early.
 
-What is built on that
----------------------
+The layers
+----------
 
-- `aio/try_lock.py`, `aio/lock_any.py`, `aio/once.py` and `aio/rate_limit.py` are the other ways to guard some work.
-  A rate limit gets an `aio/permit.py` through `aio/permit_requests.py`, unless `shared/refusals.py` refuses it first.
-  Its warnings are in `shared/limit_warnings.py`.
-  `once` ends in `shared/completion.py`, with `shared/fingerprints.py` and `shared/stored_results.py` for its options.
-  A result names its function with `shared/origins.py`.
-  Decorators that accept a function as the name start with `prepare_decorator` in `shared/functions.py`.
-  `shared/generators.py` wraps generators, and `shared/unused_marks.py` undoes a call that ends before its work begins.
-- `aio/denials.py` explains why a claim that may not wait was denied, and `sansio/causes.py` why one is still queued.
-- `aio/recipes/` has elections, semaphores, singleton jobs and more. `aio/client.py` has a factory method for each, and
-  `aio/default_client.py` has the calls that use the default client.
-- `aio/spread.py` shares shards among replicas. Its decisions are in `sansio/spread/`, and run in the engine.
-  `shared/spread/spread_host.py` and each API's runner run the handlers, and `runtime/sigterm.py` delays that signal.
-- `shared/engine/presence.py` keeps a file locked, so that this process's death frees its locks. In a session directory,
-  `death_watch.py` starts looking for dead clients before the first request.
-- `aio/watch.py` streams events. `aio/admin.py` and `aio/inspector.py` have the calls that keep no local state.
+Each layer imports only those below it, and `make check` enforces that. A folder's docstring describes its modules.
 
-The supporting modules
-----------------------
-
-- `resources.py`, `durations.py` and `normalization.py` convert the user's arguments.
+- `death_watch.py` is `lessor.start_watching`, `keeper_process.py` is the program that a keeper runs, and `status.py` is
+  the former location of `ops/status.py`.
+- `ops/` serves tools such as the CLI and the dashboard.
+- `aio/` and `sync/` are the two APIs.
+- `shared/` has what both use, and `access.py` has the requests for access rules.
 - `warnings.py` decides whether a warning has been given before, and attributes a warning to the user's line.
-  The warnings about paths that exclude their parents or children are in `shared/nesting_warnings.py`.
-- `errors.py`, `states.py`, `views.py`, `overview.py` and `ticket.py` define what the user gets back. Pickles name a
-  class by its module, so moving one breaks task queues whose workers run different releases.
-- `operations.py`, `access.py` and `holders.py` have the requests for stored objects, access rules and Juju's leases.
-  `operations.py` also pages through listings, including those of holders and waiters.
-- `runtime/` deals with the interpreter and the process: forks, exit, green threads and the keeper subprocess.
-- `ops/` serves tools such as the CLI and the dashboard. `status.py` is the former location of `ops/status.py`.
+- `runtime/` deals with the interpreter and the process: forks, exit, green threads and subprocesses.
+- `sansio/` is the protocol.
+- `holders.py` has the requests for Juju's leases, and `overview.py` describes a whole service.
+- `operations.py` has the requests for stored objects and listings, and `ticket.py` encodes a lease's ticket.
+- `errors.py` and `views.py` define what the user gets back, and `resources.py` converts the user's names.
+- `clock.py`, `durations.py`, `normalization.py` and `states.py` import nothing else of the client.
+
+Pickles name a class or a function by its module, so moving one breaks task queues whose workers run different releases.
+`tests/released/` fails if a name that a release has pickled is gone.
 """

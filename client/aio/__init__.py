@@ -1,1 +1,28 @@
-"""The asyncio client."""
+"""The asyncio client. Most of `sync/` is generated from it, so this guide applies to both.
+
+Clients
+-------
+
+- `admin.py` has the calls that keep no local state. `lease_client.py` adds leases, watches and the session, and
+  `client.py` adds a factory method for each recipe in `recipes/`. `inspector.py` has the queries of operators' tools.
+- `default_client.py` and `default_lock.py` have the calls that use the default client.
+- `connection.py` passes calls to the protocol, which `engine.py` drives in the event loop. `preparation.py` and
+  `loop.py` let it open and poll sockets without blocking, and `task_id.py` identifies the caller.
+
+Guarding work
+-------------
+
+- `lock.py`, `try_lock.py` and `lock_any.py` are the locks, on top of `base_lock.py`. They yield a lease (`lease.py`),
+  and `scope.py` cancels a block that loses it. `denials.py` explains a denied claim.
+- `pool_search.py` finds a free name in a pool for the workers' recipe.
+- `once.py` runs a function once for each name.
+- `rate_limit.py` gets its permits (`permit.py`) through `permit_requests.py`.
+- `spread.py` shares shards among replicas. `spread_runner.py` runs the handler of each shard (`shard.py`), and
+  `relay.py` tells the replica about changes.
+- `watch.py` streams events, and waits for them in `watch_io.py`.
+
+Warnings
+--------
+- `cancelled_work.py` warns if the work of `once` is cancelled halfway.
+- `stopped_loop.py` warns if a lease expires while its event loop is not running.
+"""

@@ -1,1 +1,37 @@
-"""The client protocol without I/O: it consumes packets and clock readings, and produces packets."""
+"""The client protocol without I/O: it consumes packets and clock readings, and produces packets.
+
+Read `records.py` first, which has the records of leases and pending acquires, and then `Protocol` in `protocol.py`,
+which connects the parts below. They share the current time and the next wake-up through `timers.py`.
+
+Requests
+--------
+
+- `calls.py` is the record of one request. `requests.py` retries it, and follows redirects to the leader.
+- `send_window.py` numbers the requests, and limits how many are in flight.
+- `dispatch.py` sends the user's requests, and updates the client's own leases if a request may end or renew them.
+- `causes.py` says why a request or a claim is kept waiting.
+
+Finding the leader
+------------------
+
+- `cluster.py` identifies the cluster that responds, and locates its leader. `endpoint_probes.py` detects endpoints that
+  belong to different clusters.
+- `endpoint_selector.py` chooses the endpoint to try next, and `redial.py` decides when to dial an address again.
+- `leader_search.py` holds back a client's requests while it has no leader.
+
+Sessions, claims and leases
+---------------------------
+
+- `session.py` opens a session on demand, and `pings.py` keeps it alive.
+- `acquire.py` tracks the claims that are waiting. `pool_requests.py` chooses the requests for a pool, and
+  `withdrawals.py` withdraws the claims that were given up before their response arrived.
+- `held_leases.py` renews leases, and detects their loss. `renewal_groups.py` decides which of them share a renewal, and
+  `resting_leases.py` sets aside those that only wait to expire.
+
+Beside the protocol
+-------------------
+
+- `extensions/` has features that use `Protocol` from outside, and `spread/` has the decisions of `spread`.
+- `watch.py` decides when a watch polls, and yields each event once and in order.
+- `search.py` merges the slices of a listing that the nodes return.
+"""

@@ -8,12 +8,18 @@ import pytest
 
 from ..support.project import ROOT, name_of, python_files
 
-STATE_PACKAGES = [name_of(path.parent) for path in python_files("core/state") if path.name == "__init__.py"]
+GENERATED = ("client/sync", "client/sync/recipes")
+"""The guides of `client/aio` cover these, apart from the handwritten modules."""
 
-pytestmark = pytest.mark.parametrize("package", ["actors", "client", "core/gateway", "core/paxos", *STATE_PACKAGES])
+NESTED_PACKAGES = [
+    package
+    for root in ("client", "core/state")
+    for path in python_files(root)
+    if path.name == "__init__.py" and (package := name_of(path.parent)) not in GENERATED
+]
+"""Each subfolder of these has a guide of its own, so it is enough to name the folder."""
 
-DESCRIBED_BY_FOLDER = {"client", *STATE_PACKAGES}
-"""Packages in whose guide a named subfolder covers its contents, because a full list would bury the guide."""
+every_package = pytest.mark.parametrize("package", ["actors", "core/gateway", "core/paxos", *NESTED_PACKAGES])
 
 
 def list_named_files(package: str) -> list[Path]:
@@ -25,14 +31,22 @@ def list_named_files(package: str) -> list[Path]:
     return [next((base / name for base in bases if (base / name).exists()), ROOT / name) for name in names]
 
 
+@every_package
 def test_the_docstring_names_every_module(package: str) -> None:
     modules, named = [path for path in python_files(package) if path.name != "__init__.py"], list_named_files(package)
     assert modules
-    if package in DESCRIBED_BY_FOLDER:
+    if package in NESTED_PACKAGES:
         folders = set(named) - {ROOT / package, *(ROOT / package).parents}
         modules = [path for path in modules if folders.isdisjoint(path.parents)]
     assert [name_of(path) for path in modules if path not in named] == [], f"describe them in {package}/__init__.py"
 
 
+@every_package
 def test_every_named_module_exists(package: str) -> None:
     assert [name_of(path) for path in list_named_files(package) if not path.exists()] == []
+
+
+def test_the_clients_guide_names_the_blocking_modules_that_have_no_asyncio_twin() -> None:
+    twins = {name_of(path).replace("client/aio/", "client/sync/") for path in python_files("client/aio")}
+    named = set(map(name_of, list_named_files("client")))
+    assert set(map(name_of, python_files("client/sync"))) - twins - named == set()

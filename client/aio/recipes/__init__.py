@@ -1,1 +1,10 @@
-"""Recipes for the asyncio client: elections, barriers, workers and more."""
+"""Recipes for the asyncio client. `names.py` lists what users import from `lessor.recipes.aio`.
+
+- Locks: `reentrant_lock.py`, `cached_lock.py` and `semaphore.py`.
+- Leaders: `election.py`, and `stable_leadership.py` for a block that must notice a change of leader.
+- Membership: `party.py`, `group.py`, and `announcement.py` for a member that joins again after an outage.
+- Waiting for others: `barrier.py` and `gate.py`.
+- Jobs: `singleton.py`, whose runs `markers.py` records, and `workers.py`.
+- Their helpers: `watching.py` waits for events, `observation.py` iterates over changes, and `monitor.py` runs a task
+  beside a block.
+"""

@@ -14,8 +14,8 @@ from lessor.client.sansio.protocol import STALL_MS
 from lessor.client.shared.engine.progress_log import ProgressLog, WatchLog
 from lessor.core.wire.commands import OpenSession, Operation, Ping
 
-from ...support.sockets import free_port
-from ...support.waiting import until
+from ....support.sockets import free_port
+from ....support.waiting import until
 
 pytestmark = pytest.mark.progress_messages
 

@@ -12,12 +12,12 @@ from lessor.client.sansio.records import LeaseRecord
 from lessor.client.shared.engine import loss_log
 from lessor.client.states import LeaseState, Loss
 
-from ...docs.manual import example
-from ...docs.output import matches
-from ...support.sockets import free_endpoints
-from ...support.tiers import mostly_slow
-from ...support.upgrades import wait_for_upgrade
-from ...support.waiting import until
+from ....docs.manual import example
+from ....docs.output import matches
+from ....support.sockets import free_endpoints
+from ....support.tiers import mostly_slow
+from ....support.upgrades import wait_for_upgrade
+from ....support.waiting import until
 
 
 @pytest.fixture

@@ -14,11 +14,11 @@ from lessor.core.wire.commands import ReportDeaths
 from lessor.testing import Cluster
 from lessor.transport.local.session_directory import SessionDirectory
 
-from ...support.holders import kill, spawning
-from ...support.nodes import running_node
-from ...support.platforms import needs_linux
-from ...support.upgrades import wait_for_upgrade
-from ...support.waiting import until
+from ....support.holders import kill, spawning
+from ....support.nodes import running_node
+from ....support.platforms import needs_linux
+from ....support.upgrades import wait_for_upgrade
+from ....support.waiting import until
 
 pytestmark = needs_linux("the boot ID")
 

@@ -17,8 +17,8 @@ from lessor import BadRequest, ClientClosed, LockMisused
 from lessor.client.sync import spread_runner
 from lessor.transport.security.keys import make_key
 
-from ...support.keyed import keyed
-from ...support.waiting import until
+from ....support.keyed import keyed
+from ....support.waiting import until
 
 HOUR = 3600
 
