@@ -51,9 +51,9 @@ class Findings:
         self.confirmed: set[tuple[str, int]] = set()
         """The namespace and token of each lease that the service has confirmed since its paths were last locked."""
         self.stamps: dict[int, None] = {}
-        """Those of the locks that are still held, from the earliest."""
+        """The stamps of the locks that are still held, from the earliest."""
         self.is_current = False
-        """Whether `stamps` is. Reset this whenever the application may have run a statement."""
+        """Whether `stamps` still lists only held locks. Reset this if the application may have run a statement."""
 
     def drop_stamps_after(self, latest: int) -> None:
         """Forget the locks that have been lost, which is all of them if `latest` is not one of these."""

@@ -33,6 +33,6 @@ class Preparation:
         return not is_resolving and True not in [thread.is_alive() for thread in self._trial or ()]
 
     def make_context(self, credentials: Credentials | None) -> sockets.Context:
-        """Create the context. A trial vouches for only one attempt."""
+        """Create the context. The check that ZeroMQ can start its threads is valid only once, so a retry repeats it."""
         has_threads, self._has_threads, self._trial = self._has_threads, False, None
         return sockets.make_context(credentials, has_threads=has_threads)

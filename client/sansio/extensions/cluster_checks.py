@@ -27,7 +27,7 @@ class ClusterChecks:
         if not self._has_timer:
             self._set_timer()
         if not protocol.state_version and self._asked_in != protocol.history:
-            self._ask()  # it has just started, its requests have failed, or they have met a new cluster
+            self._ask()  # the client has just started, its requests have failed, or they have reached a new cluster
 
     def _set_timer(self) -> None:
         self._has_timer = True
@@ -41,9 +41,10 @@ class ClusterChecks:
 
     def _ask(self) -> None:
         protocol = self._protocol
-        if not protocol.list_calls():  # any response will do
+        if not protocol.list_calls():  # otherwise the response to a pending request brings the same news
             self._asked_in = protocol.history
-            call = protocol.call(Validate(1), on_done=self._note_clock)  # any key may ask, and it needs no session
+            # Every access key may send this request, and it needs no session.
+            call = protocol.call(Validate(1), on_done=self._note_clock)
             call.is_quiet = bool(protocol.state_version)  # until the first response, the endpoints may be wrong
 
     def _note_clock(self, _result: object = None) -> None:

@@ -30,7 +30,8 @@ class DeathReporter:
     def __init__(self, protocol: Protocol) -> None:
         self._protocol = protocol
         self._verifier = 0
-        self._started_for = self._ready_for = 0  # clusters
+        self._started_for = 0  # the cluster in which the first report has been sent
+        self._ready_for = 0  # the cluster in which that report has finished
         self._scan_due_ms = 0
         self._has_retried_open = False
         protocol.on_session_opened = self._on_session_opened
@@ -69,7 +70,7 @@ class DeathReporter:
         return verifier > 0
 
     def report(self, dead: Sequence[bytes], *, on_done: OnReported) -> None:
-        """Report the secrets of unlocked files. This outlasts an outage."""
+        """Report the secrets of unlocked files. The request is retried throughout an outage."""
         self._send(tuple(dead), [], on_done)
 
     def _send(self, left: tuple[bytes, ...], reported: list[bytes], on_done: OnReported) -> None:
@@ -93,7 +94,10 @@ class DeathReporter:
         self._bind()
 
     def _should_retry_open(self) -> bool:
-        """A dead predecessor's session may be what fills the quota, so try until once after the first report."""
+        """Return whether to request a session again after a refusal.
+
+        A dead predecessor's session may be what fills the quota, so the last attempt comes after the first report.
+        """
         if not self.cluster or self._has_retried_open:
             return False
         self._has_retried_open = self._ready_for == self.cluster or self._await_scan() <= self._protocol.now_ms

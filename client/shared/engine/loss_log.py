@@ -23,7 +23,7 @@ log = logging.getLogger("lessor.client.shared.loss_log")
 class _Losses:
     """The unreported losses of one kind."""
 
-    cause: str  # that of the first
+    cause: str  # of the first loss
     count: int = 0
     first: list[LeaseRecord] = field(default_factory=list)
 
@@ -47,7 +47,7 @@ class LossLog:
         self._protocol.call_at(self.flush, self._next_report_ms)
 
     def _explain(self, lease: LeaseRecord) -> str:
-        """A holder has no pending call whose error or warning would say why its renewals have failed."""
+        """Return why a lease was lost. Include why its renewals failed, because no error tells the holder that."""
         cause = format_loss(lease.loss, lease.reason)
         calls = self._protocol.list_calls() if lease.loss is Loss.UNREACHABLE else []
         return f"{cause}: {self._protocol.explain_delay(calls[0])}" if calls else cause
@@ -62,7 +62,7 @@ class LossLog:
     def note_dropped_handles(self, now_ms: int) -> None:
         """Report the leases that the program has dropped, unless it soon exits or closes its client."""
         if self._dropped:
-            return  # the others belong to the next report
+            return  # a report is already scheduled, and later leases belong to the next one
         self._protocol.dropped_handles.clear()
         for lease in self._protocol.list_leases():
             if (handle := lease.handle) is not None and handle() is None:

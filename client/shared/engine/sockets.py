@@ -262,7 +262,7 @@ class Pump:
         return preparer is None or preparer.is_ready([to_address(endpoint)], needs_context=self._context is None)
 
     def _explain_unconnected(self, dealer: sockets.Dealer) -> str:
-        if self._lookup is not None:  # the kernel has confirmed that it holds its lock and listens
+        if self._lookup is not None:  # the kernel has confirmed that the local node holds its lock and listens
             return "its node is running, but is paused or hung (see node.log there, and node.json for its process)"
         is_unresolved = dealer.address_selector is not None and not dealer.address_selector.address
         return "the host name cannot be resolved" if is_unresolved else ""

@@ -24,7 +24,7 @@ log = logging.getLogger("lessor.client.spread")
 
 
 class ShardList:
-    """`follow` runs in a thread of its own, so a function that blocks holds up nothing else, not even the exit."""
+    """Polls the list's function. `follow` has its own thread, so a call that blocks delays nothing else."""
 
     def __init__(self, function: Callable[[], object], paths: Paths, *, ended: green.Event) -> None:
         self._function = function
