@@ -20,7 +20,7 @@ from ...client.sansio.watch import Missed
 from ...client.shared.engine import progress_log
 from ...client.sync.watch import Watch
 from ...core.bookkeeping import Listing
-from ...core.wire.events import KINDS, Event
+from ...core.wire.events import KINDS, Event, is_session_kind
 from ...core.wire.reasons import format_reason
 from ...transport.resolver import describe_unresolved_hosts
 from .. import exit_codes
@@ -135,7 +135,7 @@ def run(options: argparse.Namespace) -> int:
     if options.below and options.name is None:
         options.parser.error("--below requires a NAME")
     for kind in options.kind:
-        if _is_session_event(kind) and not options.all:
+        if is_session_kind(kind) and not options.all:
             options.parser.error(f"--kind {kind} requires --all")
     path = () if options.name is None else get_path(options)
     try:
@@ -237,11 +237,7 @@ def _matches_filter(event: Event, path: Path, options: argparse.Namespace) -> bo
     if not Listing(options.namespace, path).shows_event(event):
         return False
     below = options.below or options.name is None
-    return not _is_session_event(event.kind) and event.concerns(options.namespace, path, below=below)
-
-
-def _is_session_event(kind: str) -> bool:
-    return kind.startswith("session_")
+    return not is_session_kind(event.kind) and event.concerns(options.namespace, path, below=below)
 
 
 def _print_reset(missed: Missed, options: argparse.Namespace) -> None:

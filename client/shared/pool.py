@@ -11,7 +11,7 @@ from typing import Final
 from ...core import limits
 from ...core.text import format_name
 from ...core.wire.commands import Claim, ClaimAny
-from ...core.wire.events import Event
+from ...core.wire.events import FREEING_KINDS, Event
 from ...core.wire.resources import Resource
 from ...core.wire.validation import check_path, check_pool_count, fits_in_pool
 from ..errors import BadRequest
@@ -25,8 +25,6 @@ Path = tuple[str, ...]
 
 FIRST_BATCHES: Final = (4, 16, limits.RESOURCES_PER_CLAIM_MAX)
 """How many names a worker's first requests offer. Few are usually enough, and each one adds to the log."""
-
-_FREEING_KINDS: Final = ("released", "expired", "broken", "unblocked", "unmarked")
 
 
 class Pool:
@@ -69,7 +67,7 @@ class Pool:
     def may_free_name(self, event: Event) -> bool:
         """Return whether an event ends something on, above or below one of the names."""
         paths = (event.path, *event.others)
-        return event.kind in _FREEING_KINDS and bool(self.list_covering(paths) or self.ancestors.intersection(paths))
+        return event.kind in FREEING_KINDS and bool(self.list_covering(paths) or self.ancestors.intersection(paths))
 
     def list_covering(self, paths: Iterable[Path]) -> list[Path]:
         """Return the names that are on or above these paths."""
@@ -158,7 +156,7 @@ class Candidates:
         if event.kind == "granted":
             for path in paths:
                 self._freed.pop(path, None)
-        elif event.kind in _FREEING_KINDS:
+        elif event.kind in FREEING_KINDS:
             self._freed.update(dict.fromkeys(self._pool.list_covering(paths)))
             if self._pool.ancestors.intersection(paths):
                 self.add_all()

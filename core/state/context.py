@@ -11,7 +11,7 @@ from ..wire import versions
 from ..wire.access import NO_QUOTA, Grant, Quota
 from ..wire.codec import INT_MAX
 from ..wire.compat import downgrade_to_v1
-from ..wire.events import Event, EventOrRun, RenewalRun, expand_runs
+from ..wire.events import Event, EventKind, EventOrRun, RenewalRun, expand_runs
 from ..wire.reasons import format_reason
 from ..wire.requests import Notice
 from ..wire.results import TOO_MANY, ClaimStatus, Details, Failed, Result
@@ -183,7 +183,7 @@ class Context:
 
     def emit(
         self,
-        kind: str,
+        kind: EventKind,
         *,
         session: int = 0,
         namespace: str = "",
@@ -217,7 +217,7 @@ class Context:
         )
 
     def emit_claim(
-        self, kind: str, claim: ClaimRecord, expires_at_ms: int = 0, cause: str = "", reason: str = ""
+        self, kind: EventKind, claim: ClaimRecord, expires_at_ms: int = 0, cause: str = "", reason: str = ""
     ) -> None:
         """Publish an event about a claim."""
         header, resources = self.header, claim.resources

@@ -1,10 +1,12 @@
 """Lease state events, as published on the event feed.
 
 All nodes produce the same events with the same revisions.
+
+The kinds of event, and the sets of kinds that other modules decide by, are all defined here.
 """
 
 from collections.abc import Iterable, Iterator
-from typing import Annotated, TypeAlias
+from typing import Annotated, Final, Literal, TypeAlias, get_args
 
 from .. import limits
 from ..errors import Malformed
@@ -15,7 +17,7 @@ from .codec import MaxBytes, MaxItems, dumps, from_list, loads, to_list, wire
 from .commands import Holder, Namespace, Reason
 from .resources import Path
 
-KINDS = (
+EventKind: TypeAlias = Literal[
     "session_opened",
     "session_closed",
     "session_expired",
@@ -48,13 +50,35 @@ KINDS = (
     "marked",
     "unmarked",
     "marks_cleared",
-)
-"""All event kinds. `cancelled` and `timed_out` end a waiting claim; `released`, `expired` and `broken` end a grant.
+]
+"""The kinds that this release emits. `Event.kind` is a plain string, because a newer node may send other kinds.
+
 `registers_purged` follows the `erased` events for registers that an operator erased without a lease. `unblocked`
 means that an operator ended a lock delay or a hold from a restore early. `marked` and `unmarked` begin and end a mark,
 and `marks_cleared` follows the `unmarked` events for marks that an operator cleared."""
 
-AUDITED = (
+KINDS: Final[tuple[EventKind, ...]] = get_args(EventKind)
+
+Ending: TypeAlias = Literal["released", "expired", "broken", "cancelled", "timed_out"]
+"""The kinds that end a claim, whether it is granted or still waiting."""
+
+CLAIM_END_KINDS: Final[tuple[Ending, ...]] = get_args(Ending)
+
+WAIT_END_KINDS: Final[tuple[Ending, ...]] = ("cancelled", "timed_out")
+"""Kinds that end a claim that was never granted."""
+
+LOSS_KINDS: Final[tuple[Ending, ...]] = ("expired", "broken")
+"""Kinds that end a grant whose holder may still be running.
+
+They leave a tombstone and start the lock delay, if any, so a change to this set needs a new state version."""
+
+GRANT_END_KINDS: Final[tuple[Ending, ...]] = ("released", *LOSS_KINDS)
+"""Kinds that end a grant."""
+
+FREEING_KINDS: Final[tuple[EventKind, ...]] = (*GRANT_END_KINDS, "unblocked", "unmarked")
+"""Kinds after which a name may be free. A lock delay that runs out frees a name too, but has no event."""
+
+AUDITED: Final[tuple[EventKind, ...]] = (
     "broken",
     "unblocked",
     "semaphore_created",
@@ -81,6 +105,11 @@ DATA_CHANGED = ("semaphore_created", "semaphore_updated", "written")
 
 DELETED = ("semaphore_deleted", "erased", "namespace_dropped")
 """Kinds that delete the data stored for a path."""
+
+
+def is_session_kind(kind: str) -> bool:
+    """Return whether a kind is about a session. Unlike a set, the prefix also covers the kinds of a newer node."""
+    return kind.startswith("session_")
 
 
 @wire(90, added=4)

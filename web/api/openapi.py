@@ -4,6 +4,7 @@ from typing import Any, Final
 
 from ...core import limits
 from ...core.wire.codec import INT_MAX
+from ...core.wire.events import GRANT_END_KINDS, LOSS_KINDS, WAIT_END_KINDS
 from ...core.wire.inspection import CLAIM_STATES, SORT_ORDERS
 from ..errors import ERROR_KINDS
 from .field_descriptions import describe_fields
@@ -197,7 +198,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         units=_nullable(INTEGER),
         start_ms=INTEGER,
         end_ms=_nullable(INTEGER),
-        outcome=_nullable(_enum("released", "expired", "broken", "granted", "cancelled", "timed_out")),
+        outcome=_nullable(_enum(*GRANT_END_KINDS, "granted", *WAIT_END_KINDS)),
         cause=_nullable(STRING),
         why=STRING,
     ),
@@ -205,7 +206,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         **NAME_FIELDS, omitted=INTEGER, omitted_until_ms=_nullable(INTEGER), intervals=_array(_ref("Interval"))
     ),
     "Marker": _object(
-        kind=_enum("expired", "broken", "leader_changed"),
+        kind=_enum(*LOSS_KINDS, "leader_changed"),
         time_ms=INTEGER,
         **{name: _nullable(schema) for name, schema in NAME_FIELDS.items()},
         holder=_nullable(STRING),

@@ -13,6 +13,7 @@ from ....client.overview import LIST_LENGTH_MAX, Overview
 from ....client.sync.inspector import Inspector
 from ....client.sync.lease_client import LeaseClient
 from ....core.bookkeeping import Listing
+from ....core.wire.events import LOSS_KINDS
 from ....core.wire.inspection import ReadTimeline, Scope
 from ....core.wire.reasons import format_cause, format_reason
 from ..status import explain_unhealthy
@@ -25,8 +26,6 @@ EVENT_WINDOW: Final = 2_000
 TIMELINE_INTERVAL_S: Final = 10.0
 TIMELINE_WINDOW_MS: Final = 3_600_000
 """Losses among the skipped events are found in the last hour of the timeline. That costs more, so it is read rarely."""
-
-LOSS_KINDS: Final = ("expired", "broken")
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,7 @@ from ...wire.access import (
     Right,
 )
 from ...wire.codec import decode, encode
+from ...wire.events import EventKind
 from ...wire.results import NOT_ALLOWED, TOO_MANY, Done, Failed, Result
 from ..context import Context, failed
 from ..records import ClaimRecord, RegisterRecord, TombstoneRecord
@@ -196,7 +197,7 @@ class AccessControl:
             self._backlog.cancel_revoked_waits(operation.name)
         return result
 
-    def _put(self, name: str, rule: AccessRule, kind: str) -> Result:
+    def _put(self, name: str, rule: AccessRule, kind: EventKind) -> Result:
         if rule == self.rules.get(name, NO_RULE):
             return Done(changed=False)
         key = (RULES_NAMESPACE, (name,))

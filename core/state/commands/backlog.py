@@ -17,6 +17,7 @@ from dataclasses import replace
 from ... import limits
 from ...wire import causes, versions
 from ...wire.access import RULES_NAMESPACE
+from ...wire.events import EventKind
 from ..context import Context
 from ..records import Sweep
 from ..tables.claims import Claims
@@ -180,7 +181,7 @@ class Backlog:
         if sweep.session:
             session = self._sessions[sweep.session]
             self._sessions.remove(session)
-            kind = "session_expired" if sweep.cause == causes.SESSION_EXPIRED else "session_closed"
+            kind: EventKind = "session_expired" if sweep.cause == causes.SESSION_EXPIRED else "session_closed"
             cause = sweep.cause if sweep.cause in (causes.SESSION_ENDED, causes.HOLDER_DIED) else ""
             context.emit(kind, session=sweep.session, namespace=session.record.namespace, cause=cause)
         return True

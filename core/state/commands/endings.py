@@ -2,20 +2,18 @@
 
 from ...wire import causes, versions
 from ...wire.commands import Unblock
+from ...wire.events import LOSS_KINDS, Ending
 from ...wire.resources import Resource, is_pool_queue
 from ...wire.results import Done
 from ..containers.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, WAIT_ENDS, Deadlines
 from ..context import Context
 from ..records import ClaimRecord
-from ..tables.claims import Claims, Ending
+from ..tables.claims import Claims
 from ..tables.namespaces import Namespaces
 from ..tables.pins import Pins
 from ..tables.sessions import Sessions
 from ..tables.tombstones import ALL_NAMESPACES, Tombstones
 from ..waiters.scheduler import Scheduler
-
-_INVOLUNTARY_ENDS: tuple[Ending, ...] = ("expired", "broken")
-"""Endings after which the holder may still be running. They leave a tombstone and start the lock delay, if any."""
 
 
 class Endings:
@@ -46,7 +44,7 @@ class Endings:
             self._scheduler.end_wait(claim, kind, cause, notify=notify)
             return
         self._claims.remove(claim, kind, cause, notify=notify, reason=reason)
-        if kind in _INVOLUNTARY_ENDS:
+        if kind in LOSS_KINDS:
             self._leave_tombstone(claim, cause, reason)
         else:
             self._release_resources(claim.claim, claim.namespace, claim.resources)

@@ -8,6 +8,7 @@ Labels such as P4 refer to docs/reference/guarantees.md.
 from ... import limits
 from ...wire.causes import SEMAPHORE_DELETED
 from ...wire.commands import CreateSemaphore, DeleteSemaphore, ResizeSemaphore, UpdateSemaphore
+from ...wire.events import EventKind
 from ...wire.resources import Mode, Resource
 from ...wire.results import (
     NO_SUCH_NAMESPACE,
@@ -122,5 +123,5 @@ class Semaphores:
         self._claims.drop_queues_if_empty(namespace)
         return self.table.drop(key)
 
-    def _emit(self, kind: str, record: SemaphoreRecord) -> None:
+    def _emit(self, kind: EventKind, record: SemaphoreRecord) -> None:
         self._context.emit(kind, namespace=record.namespace, path=record.path)

@@ -19,6 +19,7 @@ from ... import limits
 from ...errors import Malformed
 from ...value import value
 from ...wire.codec import from_list, to_list, wire
+from ...wire.events import LOSS_KINDS
 from ...wire.inspection import INTERVAL_CODE, Interval, LeaderChange
 from ..records import ClaimRecord, StateHeader
 
@@ -33,8 +34,6 @@ OUTCOME: Final = 4
 CLAIM: Final = 5
 TOKEN: Final = 6
 MODE: Final = 9
-
-LOSSES: Final = ("expired", "broken")
 
 CLOCK_TOLERANCE_MS: Final = 250
 """How far the wall clock may move relative to the lease clock before the timeline follows it."""
@@ -126,7 +125,7 @@ class IntervalLog:
             start_ms = self.start_ms(claim, is_hold=claim.token > 0 and outcome != "granted")
         # Long waits are normal under a rate limit, and must not push losses out of the notable ring.
         is_long = end_ms - start_ms >= limits.LONG_INTERVAL_MS and not claim.wants_permit
-        ring = self.notable if is_long or outcome in LOSSES else self.routine
+        ring = self.notable if is_long or outcome in LOSS_KINDS else self.routine
         for resource in claim.resources:
             ring.count += 1
             ring.rows.append(

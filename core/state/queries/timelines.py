@@ -14,12 +14,13 @@ from typing import Final
 from ... import limits
 from ...bookkeeping import READY_PATH, Listing
 from ...permissions import find_job
+from ...wire.events import LOSS_KINDS
 from ...wire.inspection import Activity, Bucket, Interval, Lane, ReadActivity, ReadTimeline, Scope, Timeline, TimeRange
 from ...wire.resources import Mode, Resource, overlaps
 from ..commands.access import Visibility, all_visible
 from ..containers.work import PATH_COST, ROW_COST, Meter, Sliced
 from ..context import Key
-from ..history.timeline import CLAIM, END, LOSSES, MODE, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
+from ..history.timeline import CLAIM, END, MODE, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
 from ..records import ClaimRecord
 from ..tables.claims import Claims
 from ..tables.marks.table import as_lease
@@ -61,7 +62,7 @@ class TimelineQueries:
             self._build_lane(key, rows, time_range, len(keys)) if can_see(*key) else Lane(*key, (), 0, 0)
             for key, rows in rows_by_key.items()
         ]
-        losses = [row for row in reversed(shown) if row[OUTCOME] in LOSSES and row[END] <= time_range.end_ms]
+        losses = [row for row in reversed(shown) if row[OUTCOME] in LOSS_KINDS and row[END] <= time_range.end_ms]
         changes = [
             change
             for change in self._log.leader_changes()
@@ -87,7 +88,7 @@ class TimelineQueries:
         waited_ms: dict[Key, int] = {}
         for chunk in self._meter.split(rows):
             uses.update(map(_get_key, chunk))
-            losses.update([_get_key(row) for row in chunk if row[OUTCOME] in LOSSES])
+            losses.update([_get_key(row) for row in chunk if row[OUTCOME] in LOSS_KINDS])
             for row in chunk:
                 if not row[TOKEN] or row[OUTCOME] == "granted":
                     waited_ms[_get_key(row)] = waited_ms.get(_get_key(row), 0) + row[END] - row[START] + 1
@@ -189,7 +190,7 @@ class TimelineQueries:
         waited: dict[int, Row] = {}
         for chunk in self._meter.split(rows):
             granted_ms |= {row[CLAIM]: row[START] for row in chunk if row[TOKEN] and row[OUTCOME] != "granted"}
-            lost_ms |= {row[CLAIM]: row[END] for row in chunk if row[OUTCOME] in LOSSES}
+            lost_ms |= {row[CLAIM]: row[END] for row in chunk if row[OUTCOME] in LOSS_KINDS}
             waited |= {row[CLAIM]: row for row in chunk if row[OUTCOME] == "granted"}
             yield
         waits: list[list[int]] = [[] for _ in range(count)]

@@ -8,12 +8,12 @@ namespace's lock delay, if one is set. A detached lease is one that is not tied 
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Literal
 
 from ... import limits
 from ...permissions import may_hold
 from ...wire import causes, versions
 from ...wire.commands import FOREVER, Amend, HolderOperation
+from ...wire.events import Ending
 from ...wire.resources import Resource
 from ...wire.results import HELD, ClaimPhase, ClaimStatus, Denied, NotHeld
 from ..containers.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, WAIT_ENDS, Deadlines
@@ -31,8 +31,6 @@ from .sweeps import Sweeps
 from .table import ChangeTracker
 from .tombstones import Tombstones, describe_tombstone, is_listed
 from .verifier_index import VerifierIndex
-
-Ending = Literal["released", "cancelled", "timed_out", "expired", "broken"]
 
 
 class Claims:

@@ -8,6 +8,7 @@ Labels such as P5 refer to docs/reference/guarantees.md.
 
 from ... import limits
 from ...wire.commands import ANY_VERSION, EraseRegister, PurgeRegisters, PutRegister
+from ...wire.events import EventKind
 from ...wire.resources import Mode
 from ...wire.results import NOT_COVERED, TOO_MANY, Done, Purged, Register, Result, VersionMismatch
 from ..context import Context, Key, failed
@@ -107,7 +108,7 @@ class Registers:
                 matches.append(record.path)
         return matches, 0
 
-    def _emit(self, kind: str, operation: PutRegister | EraseRegister) -> None:
+    def _emit(self, kind: EventKind, operation: PutRegister | EraseRegister) -> None:
         claim = self._claims.find_grant(operation.token)
         holder = claim.holder if claim is not None else ""
         self._context.emit(

@@ -8,12 +8,13 @@ import heapq
 from ... import limits
 from ...wire import causes
 from ...wire.commands import FOREVER
+from ...wire.events import Ending
 from ...wire.resources import COUNT, WRITE, Resource
 from ...wire.results import ClaimPhase, ClaimStatus, Result
 from ..containers.deadlines import WAIT_ENDS, Deadlines
 from ..context import Context
 from ..records import ClaimRecord, MarkRecord
-from ..tables.claims import Claims, Ending
+from ..tables.claims import Claims
 from ..tables.pools import search_cost
 from ..tables.sessions import Sessions
 from ..tables.tombstones import Tombstones

@@ -4,9 +4,9 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from itertools import pairwise
-from typing import Final
 
 from ....core import limits
+from ....core.wire.events import CLAIM_END_KINDS, GRANT_END_KINDS
 from ..config import KILLED_PREFIXES, OBSERVER_PREFIX, is_probe, to_pool
 from ..history import (
     OK,
@@ -25,9 +25,6 @@ from ..history import (
     select,
 )
 from .verdict import Verdict, Violation, count_units, find_conflict, format_path, index_by_token
-
-LEASE_END_EVENTS: Final = frozenset({"released", "expired", "broken"})
-CLAIM_END_EVENTS: Final = frozenset({"cancelled", "timed_out"}) | LEASE_END_EVENTS
 
 
 class _ClaimIndex:
@@ -83,7 +80,7 @@ def check_mutual_exclusion(history: list[Record]) -> Verdict:
     for segment in _gapless_segments(history):
         held: dict[int, tuple[ClaimedResource, ...]] = {}
         for event in segment:
-            if event.event in LEASE_END_EVENTS:
+            if event.event in GRANT_END_KINDS:
                 held.pop(event.token, None)
             resources = index.resources(event)
             if event.event != "granted" or not resources:
@@ -115,7 +112,7 @@ def check_fairness(history: list[Record]) -> Verdict:
         holders = {event.claim: event.holder for event in segment if event.event == "queued"}
         queue: dict[int, tuple[ClaimedResource, ...]] = {}
         for event in segment:
-            if event.event in CLAIM_END_EVENTS:
+            if event.event in CLAIM_END_KINDS:
                 queue.pop(event.claim, None)
             elif event.event == "queued":
                 queue[event.claim] = resources[event.claim]
