@@ -9,7 +9,7 @@ from ...client.ops.status import ClusterStatus, change_member, query_status
 from ...core.diagnostics.releases import describe_old_release
 from ...core.endpoints import normalize
 from ...core.errors import BadRequest, LessorError
-from ...core.paxos.copy_progress import CopyWatch
+from ...core.paxos.copy_progress import CATCHING_UP, CopyWatch
 from ...core.wire.requests import ChangeKind, ChangeMember, MemberStatus, StatusResponse
 from ...transport.local.endpoint import find_directory
 from .. import exit_codes
@@ -179,8 +179,8 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
             if watch.update(leader, query_status([request.endpoint], POLL_TIMEOUT_S).nodes[0].response):
                 deadline = time.monotonic() + options.request_timeout
             watch_at = time.monotonic() + WATCH_INTERVAL_S
-        # The leader reports its progress only as text, so there is no code to compare.
-        if watch.activity and "catching up" in message:  # anything else needs the operator's attention more
+        # Show the snapshot's progress only if nothing else delays the change, or it would hide a problem to fix.
+        if watch.activity and CATCHING_UP in message:
             message = f"node {request.node} {watch.activity}"
         if now >= deadline:
             raise _MemberError(f"timed out after {options.request_timeout:g} s: {message}. {UNKNOWN_OUTCOME}")

@@ -9,6 +9,12 @@ ATTEMPTS_MAX: Final = 3
 """How often a stage of a copy may run and still count as progress. A change of leader can restart it, but a node that
 keeps starting over is getting nowhere."""
 
+CATCHING_UP: Final = "catching up"
+"""Part of the leader's progress text while a membership change waits only for the changed node to copy the log.
+
+The status has no code for this stage, so `lessor member` searches for these words. They must never change, because the
+command and the leader may be of different releases."""
+
 
 class CopyProgress(NamedTuple):
     """The fields are counters in a node's status. Each is 0 outside its stage."""
