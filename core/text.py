@@ -13,6 +13,9 @@ KEY_LABEL: Final = "lessor-key"
 REVERTED_HELP: Final = "docs/operations/troubleshooting.md#tokens-have-gone-back"
 """The remedy for a service that was reverted to a snapshot. It ends every lease, so cite it only on evidence."""
 
+USAGE_HINT_PREFIX: Final = "try: "
+"""Starts the line that follows a usage error. A client skips that line when it reports why a local node has exited."""
+
 _WHOLE_NAMESPACE: Final = "the whole namespace"
 
 _BOMS: Final = {"\ufeff".encode(encoding): encoding for encoding in ("utf-8", "utf-16-le", "utf-16-be")}

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from ...core.extras import SERVER_PACKAGES, explain_install
-from ...core.text import format_command
+from ...core.text import USAGE_HINT_PREFIX, format_command
 from ...platforms import native
 from ...platforms.file_locks import try_process_lock
 from ...platforms.files import O_NOFOLLOW
@@ -142,6 +142,6 @@ def _start(directory: LocalDirectory, deadline: float) -> None:
         if not directory.is_running():
             os.lseek(log, offset, os.SEEK_SET)
             output = native.read(log, LOG_BYTES_MAX).decode(errors="replace").strip()
-            lines = [line for line in output.splitlines() if not line.startswith("try: ")] or ["it exited"]
+            lines = [line for line in output.splitlines() if not line.startswith(USAGE_HINT_PREFIX)] or ["it exited"]
             reason = lines[-1].removeprefix("lessor local serve: ")
             raise UnusableDirectory(f"cannot start the local node: {reason} (see {directory.log_file})")

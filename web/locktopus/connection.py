@@ -19,7 +19,7 @@ from ...client.errors import LeaseLost, LessorError
 from ...core import limits
 from ...core.text import format_name
 from ...core.wire.resources import Resource
-from ..callers import get_caller_host
+from ..callers import format_locktopus_holder, get_caller_host
 from ..errors import classify
 from .messages import ACQUIRED, ENQUEUED, LOCK, READY, RELEASE, encode_response, parse_request
 from .queue_poller import QueuePoller
@@ -109,7 +109,7 @@ class LocktopusConnection:
 
     async def _lock(self, resources: tuple[Resource, ...]) -> None:
         self._lock_id, self._resources = self._next_lock_id(), resources
-        self._holder = f"locktopus {self.address} #{self._lock_id}"
+        self._holder = format_locktopus_holder(self.address, self._lock_id)
         acquire_task = self._transition = asyncio.create_task(
             self._client.acquire(resources, ttl=self._ttl, holder=self._holder, detached=True)
         )
