@@ -86,7 +86,7 @@ NO_OP_REASONS: Final = {
 UNKNOWN_OUTCOME: Final = "The change may still take effect; run this command again"
 
 WATCH_INTERVAL_S: Final = 1.0
-"""How often a new node is asked for its progress. The queries share its link with the snapshot."""
+"""How often to poll a new node for its progress. Each poll competes with the snapshot for the node's bandwidth."""
 
 
 class _MemberError(LessorError):

@@ -141,7 +141,7 @@ def run(options: argparse.Namespace) -> int:
     try:
         with silenced(progress_log.log), connect_client(options) as client:
             name, below = None if options.all else path, options.below or not path
-            # Unlike that of `client.revision`, a refusal of this query names what is watched.
+            # Use `events` instead of `client.revision`, so that a refusal names the path that is being watched.
             read_page = partial(client.events, name, since=UNREACHABLE_REVISION, below=below)
             monitor = OutageMonitor(lambda: read_page().revision, options.endpoints)
             since: int | None = options.since

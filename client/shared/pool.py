@@ -76,7 +76,7 @@ class Pool:
 
 @lru_cache(16)
 def _parse_cached(names: tuple[Name, ...], _spelling: str) -> Pool:
-    """The spelling tells apart names that are equal in Python, such as ("gpu", 1) and the invalid ("gpu", 1.0)."""
+    """`_spelling`, the `repr` of the names, separates equal cache keys: ("gpu", 1) and the invalid ("gpu", 1.0)."""
     return Pool(names)
 
 
@@ -127,7 +127,7 @@ class Candidates:
         return list(islice(self._next, count))
 
     def drop(self, offered: Sequence[Path], granted: Path | None = None) -> None:
-        """Forget the names that a claim has tried. It did not get to those after the one that was granted."""
+        """Forget the names that a claim has tried. Those after the granted name were not tried, so they stay."""
         for path in offered:
             for names in (self._next, self._freed, self._refused):
                 names.pop(path, None)

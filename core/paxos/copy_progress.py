@@ -70,7 +70,7 @@ class CopyWatch:
         for stage, (before, now) in enumerate(zip(self._readings, readings, strict=True)):
             self._attempts[stage] += now < before
             if now > before and self._attempts[stage] < ATTEMPTS_MAX:
-                has_advanced, self._lag = True, leader.applied_upto  # the lag has grown meanwhile, so measure it anew
+                has_advanced, self._lag = True, leader.applied_upto  # the lag grows during a snapshot, so reset it
         self._readings = readings
         waiting = f"is waiting for node {leader.node} to encode a snapshot" if encoded else ""
         self.activity = self._copy.describe() or waiting

@@ -63,7 +63,10 @@ class Backlog:
         self._start(Sweep(causes.SESSION_EXPIRED, session.record.session))
 
     def end_together(self, dead: Iterable[Session], expired: Iterable[Session]) -> None:
-        """End the sessions of dead clients, and those that have timed out. All are doomed first, so none is granted."""
+        """End the sessions of dead clients, and those that have timed out.
+
+        All the sweeps are registered before any runs, so that no freed name is granted to another of these sessions.
+        """
         context, sweeps = self._context, self._claims.sweeps
         cause_by_session = {session.record.session: causes.HOLDER_DIED for session in dead}
         for session in expired:
@@ -130,7 +133,8 @@ class Backlog:
         sweeps = self._claims.sweeps
         can_pause = len(sweeps) < limits.SWEEPS_MAX
         if self._context.header.version >= versions.BOUNDED_WORK:
-            self._add(sweep)  # first, or ending one claim could grant another whose grant had been postponed
+            # Register the sweep before it runs, or ending one of its claims could grant another that was postponed.
+            self._add(sweep)
         if self._run(sweep, self._list_claims(sweep), can_pause=can_pause):
             sweeps.pop(target_of(sweep), None)
         self._context.header.sweeps = tuple(sweeps.values())

@@ -68,7 +68,8 @@ class Endings:
         if (deletion := self._claims.sweeps.find_deletion(claim)) is not None:
             delay_ms = max(delay_ms, deletion.lock_delay_ms)
         is_turn = delay_ms and all(is_pool_queue(resource.path) for resource in claim.resources)
-        if is_turn and self._context.header.version >= versions.MARKS:  # a waiter of `lock_any` was doing no work
+        # A turn in the queue of `lock_any` protects no work, so its loss needs no lock delay.
+        if is_turn and self._context.header.version >= versions.MARKS:
             delay_ms = 0
         self._context.stats.losses[cause] += 1
         number = self._tombstones.add(claim, cause, reason, delay_ms)
@@ -106,9 +107,9 @@ class Endings:
         claim = self._claims.by_number.get(number)
         if claim is None or (claim.token == 0) != (kind == WAIT_ENDS) or not claim.ends_at_ms:
             return
-        if self._claims.sweeps.find_deletion(
-            claim
-        ):  # if its pin was deleted too, only a restored node has this entry (P1)
+        # Leave the claim to the deletion's sweep. If the claim was overdue and its pin was deleted too, only a
+        # restored node still has this deadline, so acting on it would make the nodes diverge (P1).
+        if self._claims.sweeps.find_deletion(claim):
             return
         # The record is authoritative: a heap entry that predates a renewal must not end the lease (P4).
         if claim.ends_at_ms > deadline_ms:
@@ -121,7 +122,8 @@ class Endings:
             self._expire(claim, causes.HELD_TOO_LONG if reached_max_hold else "")
 
     def _expire(self, lease: ClaimRecord, cause: str) -> None:
-        self._sessions.suspect(lease.session)  # first, or the lease could go to the next claim of the same dead client
+        # Suspect the session first, or the freed name could go to the next claim of the same dead client.
+        self._sessions.suspect(lease.session)
         self.end(lease, "expired", cause, notify=True)
 
     def before_pin_change(self, namespace: str, path: tuple[str, ...]) -> None:
@@ -156,7 +158,8 @@ class Endings:
                 self._expire(claim, causes.UNPINNED)
             else:
                 self._deadlines.add(claim.ends_at_ms, LEASE_ENDS, number)
-                self._claims.notify_holder(claim)  # it can still be renewed, and then no expiry would tell its holder
+                # Report the unpinning now: if the holder renews before the deferred expiry, no other notice follows.
+                self._claims.notify_holder(claim)
         self._claims.drop_queues_if_empty(namespace)
 
     # --- sessions ----------------------------------------------------------------------------------------------------

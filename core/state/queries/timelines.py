@@ -108,7 +108,7 @@ class TimelineQueries:
         return [*requested, *sorted(chosen)], total > count
 
     def _find_blocking_probes(self, listed: list[Row], rows: list[Row]) -> Sliced[list[Row]]:
-        """Return the readiness probes that made a writer of a whole namespace wait, since only they explain that.
+        """Return the readiness probes that made a writer of a whole namespace wait. No other row shows why it waited.
 
         Probes never queue, so such a probe was already held when the wait began.
         """
@@ -265,7 +265,7 @@ class TimelineQueries:
 
 
 def _take_varied(keys: list[Key], count: int, scope_depth: int) -> list[Key]:
-    """Return the first `count` keys, passing over those with many earlier relatives as long as there are others."""
+    """Return the first `count` keys, but put a key last if many earlier keys share its parent or its root."""
     by_parent: dict[Key, int] = {}
     by_root: dict[Key, int] = {}  # for paths such as orders/7/items, where each has its own parent
 

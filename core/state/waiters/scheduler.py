@@ -153,7 +153,7 @@ class Scheduler:
             self.permits.review(claim)
         if not waiters.is_ready(claim):
             return self.dismiss_if_duplicate(claim)
-        self._context.budget = max(self._context.budget, 1)  # finding it may have used up the rest
+        self._context.budget = max(self._context.budget, 1)  # the scan for this waiter may have spent the budget
         waiters.serve(claim)
         return True
 

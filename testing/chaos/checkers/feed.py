@@ -53,7 +53,7 @@ class _ClaimIndex:
 
 
 class _Absences:
-    """When the service may have passed a client over. That takes a silence, which shows as a gap in its probes."""
+    """The times when the service may have skipped a client as unresponsive, which show as gaps in its probes."""
 
     def __init__(self, history: list[Record]) -> None:
         probes: dict[str, list[Acquire]] = defaultdict(list)
