@@ -91,7 +91,7 @@ def to_path(name: object) -> tuple[str, ...]:
     if not isinstance(name, Sequence) or isinstance(name, bytes):
         if isinstance(name, Resource):
             raise BadRequest("this call takes a name; pass the result of read() or units() to lock() or try_lock()")
-        raise BadRequest(f"a name must be a string or a tuple, got {type(name).__name__}; {_ID_HINT}")
+        raise BadRequest(f"a name must be a string, got {type(name).__name__}; {_ID_HINT}")
     # Only a tuple may hold IDs. A list or a range of them is more likely to be meant as several names.
     return tuple([_to_segment(segment, allow_ids=isinstance(name, tuple)) for segment in name])
 

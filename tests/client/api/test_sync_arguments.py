@@ -111,7 +111,7 @@ def test_an_invalid_timeout_is_refused(client: Client, timeout: Any, text: str) 
 
 
 @pytest.mark.parametrize(
-    ("name", "text"), [("", "empty"), (LONG, "1024"), ("\0", "control characters"), (5, "string or a tuple, got int")]
+    ("name", "text"), [("", "empty"), (LONG, "1024"), ("\0", "control characters"), (5, "string, got int")]
 )
 def test_describe_refuses_an_invalid_name(client: Client, name: Any, text: str) -> None:
     with pytest.raises(BadRequest, match=text):
