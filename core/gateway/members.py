@@ -27,8 +27,7 @@ class MemberDirectory:
             endpoints = {voter.node: voter.endpoint for voter in resolve_voters(membership, self._configured)}
             self._stored = endpoints
             hints = (endpoint for node, endpoint in self._configured.items() if endpoint and node in endpoints)
-            candidates = dict.fromkeys(filter(None, (*endpoints.values(), *hints)))
-            self._candidates = membership.epoch, tuple(candidates)[: limits.NODES_MAX]
+            self._candidates = membership.epoch, (*dict.fromkeys((*endpoints.values(), *hints)),)[: limits.NODES_MAX]
 
     @property
     def endpoints(self) -> dict[int, str]:

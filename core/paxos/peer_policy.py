@@ -288,7 +288,8 @@ class PeerPolicy:
         A node in a later epoch is also tried at the addresses that it has announced, until this node has caught up. The
         same dict is returned until the addresses change.
         """
-        membership, planned, ahead, trusted = self.membership, self._planned, self._ahead, self.withheld.trusted
+        membership, planned, ahead = self.membership, self._planned, self._ahead
+        trusted = self.withheld.trusted_pairs
         cached_membership, cached_plan, cached_ahead, cached_trusted, routes = self._routes
         if (
             cached_membership is not membership

@@ -43,7 +43,7 @@ class WithheldAddresses:
         self._configured = configured
         # The learner writes this. A pair stays, with the epoch that replaced it, for roles that are still behind.
         self._suspect_until: dict[tuple[int, str], int] = {}
-        self.trusted: frozenset[tuple[int, str]] = frozenset()  # written by the proposer, as are the next two
+        self.trusted_pairs: frozenset[tuple[int, str]] = frozenset()  # written by the proposer, as are the next two
         self._reclaimed: frozenset[str] = frozenset()  # replaced addresses that a node has announced since
         self._probe: Probe | None = None
 
@@ -69,7 +69,9 @@ class WithheldAddresses:
     def find(self, membership: Membership) -> dict[int, str]:
         """Return the withheld addresses of these members."""
         return {
-            node: address for node, address in self._find_suspect(membership) if (node, address) not in self.trusted
+            node: address
+            for node, address in self._find_suspect(membership)
+            if (node, address) not in self.trusted_pairs
         }
 
     def _find_suspect(self, membership: Membership) -> list[tuple[int, str]]:
@@ -84,11 +86,11 @@ class WithheldAddresses:
         withheld = self.find(membership)
         if node not in withheld or withheld[node] not in addresses:
             return
-        trusted = self.trusted | {(node, withheld[node])}
+        trusted = self.trusted_pairs | {(node, withheld[node])}
         others = [(voter.node, voter.endpoint) for voter in membership.voters if voter.node != self._node]
         if len(trusted.intersection(others)) >= min(quorum(len(membership.voters)), len(others)):
             trusted = trusted.union(withheld.items())
-        self.trusted = trusted
+        self.trusted_pairs = trusted
 
     def reclaim(self, addresses: Sequence[str]) -> None:
         """Handle the addresses in any node's hello, since one that is about to join is no member yet."""
@@ -97,8 +99,9 @@ class WithheldAddresses:
 
     def is_unclaimed(self, address: str) -> bool:
         """Return whether an address was replaced while it was withheld, and nothing has shown it to be safe since."""
-        return address not in (*self._reclaimed, *self._configured.values()) and any(
-            pair[1] == address and until != INT_MAX and pair not in self.trusted
+        is_known = address in self._reclaimed or address in self._configured.values()
+        return not is_known and any(
+            pair[1] == address and until != INT_MAX and pair not in self.trusted_pairs
             for pair, until in self._suspect_until.items()
         )
 
@@ -110,7 +113,7 @@ class WithheldAddresses:
     def receive_own_probe(self, probe: Probe) -> None:
         """Handle a probe with this node's ID, which may also come from a copy of it."""
         if probe == self._probe:
-            self.trusted = frozenset(self._suspect_until)
+            self.trusted_pairs = frozenset(self._suspect_until)
 
 
 def check_not_withheld(
@@ -139,8 +142,8 @@ def find_replacements(
 ) -> dict[int, str]:
     """Return the address from `--cluster` for each planned member that still has a withheld one.
 
-    Raises `BadRequest` unless there is one for all of them. A member that is down and unlisted gets no address instead,
-    or else two such members would prevent each other's removal.
+    Raises `BadRequest` unless there is one for all of them. A member that is down and unlisted gets a name that
+    never resolves (RFC 6761), or else two such members would prevent each other's removal. Tools reject an empty one.
     """
     nodes = [voter.node for voter in members.voters if withheld.get(voter.node) == voter.endpoint]
     for node in nodes:
@@ -149,7 +152,7 @@ def find_replacements(
         if endpoints.is_wildcard(configured.get(node, "")):  # probes would pass if all nodes share a machine
             problem = f"{configured[node]} is an address to listen on, which belongs in --bind"
             raise BadRequest(describe_bad_replacement(problem, node, withheld[node], leader))
-    return {node: configured.get(node, "") for node in nodes}
+    return {node: configured.get(node, f"tcp://unknown-{node}.invalid:{endpoints.DEFAULT_PORT}") for node in nodes}
 
 
 def describe_bad_replacement(problem: str, node: int, stored: str, leader: int, alternative: str = "") -> str:

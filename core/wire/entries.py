@@ -50,7 +50,7 @@ class NoOp:
 class Voter:
     """A cluster member.
 
-    `endpoint` is its client endpoint. If it is empty, as in epoch 0, `--cluster` supplies it. `incarnation` identifies
+    `endpoint` is its client endpoint. It is empty in epoch 0, where `--cluster` supplies it. `incarnation` identifies
     its data directory; before state version 4 it is 0 for an initial member. `since` is the epoch in which this
     incarnation became a member.
     """

@@ -55,7 +55,7 @@ def test_every_withheld_address_is_replaced_even_if_a_member_is_down(change, dow
     assert [voter for voter in network.outcome(change).voters if voter.endpoint != at(voter.node)] == []
 
 
-@pytest.mark.parametrize(("options", "address"), [({}, at(5)), ({4: None, 5: None}, "")])
+@pytest.mark.parametrize(("options", "address"), [({}, at(5)), ({4: None, 5: None}, "tcp://unknown-5.invalid:7411")])
 def test_a_cluster_with_two_dead_members_can_be_repaired(options, address):
     change = ChangeMember(1, ChangeKind.REMOVE, 4, "", 0, 1)
     network = start_moved(change, options=options)
