@@ -3,6 +3,7 @@
 import os
 import pwd
 import shutil
+import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -68,10 +69,16 @@ def pooler(host: str, mode: str) -> Iterator[str]:
         )
         with subprocess.Popen([POOLER, "--quiet", home / "pool.ini"], cwd="/", **_give_away(home)) as process:
             try:
-                until((home / ".s.PGSQL.5432").exists, "the pooler is listening")
+                until(lambda: _is_listening(home / ".s.PGSQL.5432"), "the pooler is listening")
                 yield name
             finally:
                 process.kill()
+
+
+def _is_listening(path: Path) -> bool:
+    """The socket's file appears before the server listens on it."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        return probe.connect_ex(str(path)) == 0
 
 
 def _give_away(home: Path) -> dict[str, Any]:
