@@ -7,8 +7,8 @@ sockets, and a connection passes the application's calls to the engine.
 - `aio/` is the asyncio API. Its engine runs in the application's event loop.
 - `sync/` is the blocking API. `make format` generates it from the asyncio API, so edit that instead. The exceptions are
   `sync/connection.py`, `sync/engine.py`, `sync/shard.py`, `sync/spread_runner.py`, `sync/task_id.py`,
-  `sync/wake_chain.py` and `sync/watch_io.py`. Its engine has its own thread, so an exception from a signal handler
-  cannot corrupt the protocol's state.
+  `sync/wake_chain.py`, `sync/watch_io.py` and `sync/recipes/monitor.py`. Its engine has its own thread, so an exception
+  from a signal handler cannot corrupt the protocol's state.
 - `shared/` has the code that both APIs use unchanged.
 
 The path of one lock
@@ -58,5 +58,5 @@ Each layer imports only those below it, and `make check` enforces that. A folder
 - `clock.py`, `durations.py`, `normalization.py` and `states.py` import nothing else of the client.
 
 Pickles name a class or a function by its module, so moving one breaks task queues whose workers run different releases.
-`tests/released/` fails if a name that a release has pickled is gone.
+Before you move or rename anything, search for it in the file names.txt of each folder in `tests/released/pickles/`.
 """

@@ -1,4 +1,7 @@
-"""The asyncio client. Most of `sync/` is generated from it, so this guide applies to both.
+"""The asyncio client. Most of `sync/` is generated from it, so this guide serves for both.
+
+The blocking client has no counterpart of `cancelled_work.py`, `loop.py`, `preparation.py`, `scope.py` and
+`stopped_loop.py`.
 
 Clients
 -------

@@ -46,7 +46,11 @@ def test_every_named_module_exists(package: str) -> None:
     assert [name_of(path) for path in list_named_files(package) if not path.exists()] == []
 
 
-def test_the_clients_guide_names_the_blocking_modules_that_have_no_asyncio_twin() -> None:
-    twins = {name_of(path).replace("client/aio/", "client/sync/") for path in python_files("client/aio")}
-    named = set(map(name_of, list_named_files("client")))
-    assert set(map(name_of, python_files("client/sync"))) - twins - named == set()
+def test_the_clients_guide_names_the_handwritten_blocking_modules() -> None:
+    handwritten = [
+        path
+        for path in python_files("client/sync")
+        if path.name != "__init__.py" and "generated" not in path.read_text(encoding="utf-8").partition("\n")[0].lower()
+    ]
+    assert handwritten
+    assert set(handwritten) - set(list_named_files("client")) == set()

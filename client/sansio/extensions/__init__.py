@@ -1,4 +1,4 @@
-"""Features that are built on `Protocol`, which knows none of them. Like it, they do no I/O.
+"""Features that are built on `Protocol`, which imports none of them. Like it, they do no I/O.
 
 - `alarm.py` lets such a feature act at a given time, and never in the middle of the protocol's own work.
 - `standing_claim.py` makes a claim again whenever its lease is lost, as announcements and `spread` need.
