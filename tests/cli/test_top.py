@@ -180,7 +180,7 @@ def test_top_refreshes_until_it_is_stopped(
 
 @pytest.mark.deep
 def test_a_slow_response_prints_nothing_over_the_screen(service, tmp_path, monkeypatch):
-    every_request_is_slow = "from lessor.client.shared import progress_log; progress_log.FIRST_WARNING_MS = 1"
+    every_request_is_slow = "from lessor.client.shared.engine import progress_log; progress_log.FIRST_WARNING_MS = 1"
     (tmp_path / "sitecustomize.py").write_text(every_request_is_slow)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     with top(service, tmp_path) as terminal:

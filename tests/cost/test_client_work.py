@@ -76,9 +76,8 @@ def count_steps(endpoints, row, size):
 
 def find_excess(endpoints, row):
     small, large = (count_steps(endpoints, row, size) for size in (SMALL, LARGE))
-    assert all(
-        counts["lessor.client.shared.engine.sockets Pump.step"] for counts in (small, large)
-    )  # the engine was seen
+    engine_step = "lessor.client.shared.engine.sockets Pump.step"
+    assert all(counts[engine_step] for counts in (small, large))  # the engine was seen
     return {
         name: (small[name], count)
         for name, count in large.items()
