@@ -6,7 +6,7 @@ each of those replicas. Usually all replicas have the same list, and there is on
 
 import heapq
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field
 
 from ....core.value import value
@@ -18,6 +18,9 @@ class Member:
     """A replica, as the planner sees it. It keeps its shards but gets no others if it is unresponsive.
 
     The same goes for one whose `keys` are None because its list could not be read.
+
+    A replica *follows a crash* if it joined after some member had become unresponsive. It may be that member's
+    replacement, and should then inherit its shards instead of taking others. It may also be about to crash again.
     """
 
     replica: ReplicaId
@@ -25,14 +28,21 @@ class Member:
     capacity: int
     keys: tuple[Key, ...] | None
     is_responsive: bool = True
+    follows_crash: bool = False
 
 
 @value
 class Assignment:
-    """The owners of the shards, and the shards that have none because no replica can take them or the plan is full."""
+    """A new plan.
+
+    Attributes:
+        unowned: the shards that no replica can take, or for which the plan has no room.
+        orphans: the shards whose previous owner is no longer a member.
+    """
 
     owners: dict[Key, ReplicaId]
     unowned: list[Key]
+    orphans: frozenset[Key]
 
 
 @dataclass(slots=True, eq=False)
@@ -66,10 +76,12 @@ class _Share:
         return 0
 
 
-def make_plan(find_owner: Callable[[Key], ReplicaId | None], members: Sequence[Member]) -> Assignment:
+def make_plan(
+    find_owner: Callable[[Key], ReplicaId | None], members: Sequence[Member], *, first_to_move: Container[Key] = ()
+) -> Assignment:
     """Give each shard to a member that lists it, moving as few as possible from where `find_owner` has them.
 
-    The members are in the order in which they joined.
+    The members are in the order in which they joined. One that must give up shards begins with `first_to_move`.
     """
     staying = [member for member in members if member.phase != Phase.LEAVING]
     shares = {member.replica: _Share(member, 1 << index) for index, member in enumerate(staying)}
@@ -78,8 +90,8 @@ def make_plan(find_owner: Callable[[Key], ReplicaId | None], members: Sequence[M
     handed_over: dict[int, list[Key]] = {}
     orphaned: dict[int, list[Key]] = {}
     unplanned: dict[int, list[Key]] = {}
-    for key, mask in masks.items():
-        owner = find_owner(key)
+    for key in sorted(masks, key=first_to_move.__contains__):  # a share passes on its last keys first
+        owner, mask = find_owner(key), masks[key]
         share = shares.get(owner or b"")
         if share is not None and share.has_room and (mask & share.bit or share.member.keys is None):
             share.add(mask, key)
@@ -87,18 +99,23 @@ def make_plan(find_owner: Callable[[Key], ReplicaId | None], members: Sequence[M
             groups = unplanned if owner is None else handed_over if owner in present else orphaned
             groups.setdefault(mask, []).append(key)
 
+    orphans = frozenset([key for keys in orphaned.values() for key in keys])
+
     # The youngest wins a tie, since in a deploy it is the last to be replaced.
     takers = [share for share in reversed(shares.values()) if share.member.is_responsive]
+    # A new replica gets no orphans either, since it may follow a crash whose membership has already ended.
     ready = [share for share in takers if share.member.phase == Phase.READY]
+    trusted = [share for share in takers if not share.member.follows_crash]
+    trusted_ready = [share for share in ready if not share.member.follows_crash]
     placer = _Placer(takers, room=SHARDS_MAX - sum(share.load for share in shares.values()))
-    # A new replica may be the one that crashed, and be about to crash again.
-    for groups, preferred in ((orphaned, ready), (handed_over, takers), (unplanned, takers)):
+    # Any replica may get what one that is leaving hands over, or a single crash would spoil a whole deploy.
+    for groups, preferred in ((orphaned, [trusted_ready, ready]), (handed_over, []), (unplanned, [trusted])):
         for mask in sorted(groups, key=int.bit_count):  # first those that the fewest replicas can run
             placer.place(mask, groups[mask], preferred)
-    while _even_out(ready, list(shares.values())):
+    while _even_out(trusted_ready, list(shares.values())):
         pass
     owners = {key: replica for replica, share in shares.items() for keys in share.groups.values() for key in keys}
-    return Assignment(owners, [key for key in masks if key not in owners])
+    return Assignment(owners, [key for key in masks if key not in owners], orphans)
 
 
 def _find_masks(shares: list[_Share]) -> dict[Key, int]:
@@ -121,9 +138,9 @@ class _Placer:
         self._room = room  # in the plan
         self._saturated = 0  # the bits of the replicas at which no chain of moves can make room
 
-    def place(self, mask: int, keys: list[Key], preferred: list[_Share]) -> None:
-        """Give away a group's keys, and remove those from the list."""
-        for takers in (preferred, self._takers):
+    def place(self, mask: int, keys: list[Key], preferred: list[list[_Share]]) -> None:
+        """Give away a group's keys, and remove those from the list. Try each list of preferred takers in turn."""
+        for takers in (*preferred, self._takers):
             heap = [(share.load, rank) for rank, share in enumerate(takers) if mask & share.bit and share.has_room]
             heapq.heapify(heap)
             while keys and heap and self._room > 0:

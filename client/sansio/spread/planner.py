@@ -7,7 +7,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from ....core.errors import LessorError, Malformed
 from ....core.wire.commands import Describe, Operation
-from ....core.wire.results import ClaimPage
+from ....core.wire.results import ClaimInfo, ClaimPage
 from ... import operations
 from ...errors import NotHeldError, Unavailable, expect
 from ...operations import PreparedRequest
@@ -16,6 +16,7 @@ from ..extensions.standing_claim import StandingClaim
 from ..protocol import Protocol
 from ..records import LeaseRecord
 from . import formats
+from .agreement import Agreement
 from .formats import NO_PLAN, REPLICAS_MAX, SHARDS_MAX, Key, MemberData, NewerFormat
 from .host import Host, Terms
 from .plan import Assignment, Member, make_plan
@@ -67,6 +68,8 @@ class Planner:
         self._lists: dict[bytes, tuple[Key, ...]] = {}  # by digest
         self._last_round: tuple[list[Member], bytes] | None = None
         self._unowned_count = 0
+        self._agreement = Agreement()
+        self._adopted: frozenset[Key] = frozenset()  # the shards of the last replica that has crashed
 
     def pause(self, until_ms: int | None) -> None:
         """Make no plan before this time, or until the next call if it is None."""
@@ -93,6 +96,7 @@ class Planner:
         if is_wanted != self._is_watching:
             self._is_watching = is_wanted
             self._lists, self._last_round, self._unowned_count = {}, None, 0
+            self._agreement, self._adopted = Agreement(), frozenset()
             self._host.watch_members(is_wanted=is_wanted)
 
     def _step(self) -> None:
@@ -160,23 +164,27 @@ class Planner:
         if lease.has_ended or self._resume_at_ms is None or self._protocol.now_ms < self._resume_at_ms:
             self._retry_soon()
             return
+        members = self._agreement.hold_back(members, self._protocol.now_ms)
+        if self._agreement.due_ms is not None:
+            self._next_round_ms = min(self._next_round_ms, self._agreement.due_ms)
         if (members, register.data) == self._last_round:
             return
         try:
             previous = formats.decode_plan(register.data)
         except Malformed:  # no member could have written it
             previous = NO_PLAN
-        assignment = make_plan(previous.find_owner, members)
+        assignment = make_plan(previous.find_owner, members, first_to_move=self._adopted)
         data = formats.encode_plan(assignment.owners, [*assignment.owners, *assignment.unowned])
         if data != register.data:
             yield from _request(operations.write_register(namespace, path, lease.token, data, register.version))
         self._last_round = members, data
+        self._adopted = assignment.orphans or self._adopted
         self._report_unowned(assignment)
 
     def _read_members(self) -> Steps[list[Member]]:
         path = self._terms.paths.members
         page = expect((yield Describe(self._terms.namespace, path)), ClaimPage)
-        found: dict[bytes, tuple[MemberData, bool]] = {}  # one that has joined again may be listed twice for a moment
+        found: dict[bytes, tuple[MemberData, ClaimInfo]] = {}  # one that has joined again may be listed twice
         for info in sorted(page.claims, key=lambda info: info.token):
             if info.token and info.path == path:
                 try:
@@ -186,7 +194,7 @@ class Planner:
                 except Malformed:
                     self._problems.add("stranger", f"ignoring {info.holder!r}, which is in the party but is no replica")
                 else:
-                    found[data.replica] = data, not info.unresponsive_since_ms
+                    found[data.replica] = data, info
         if len(found) > REPLICAS_MAX or page.cursor:
             self._problems.add("replicas", f"only the first {REPLICAS_MAX} replicas can get shards")
         entries = list(found.values())[:REPLICAS_MAX]
@@ -196,9 +204,17 @@ class Planner:
                 keys = yield from self._fetch_list(data)
             if keys is not None:
                 known[data.list_digest] = self._lists[data.list_digest] = keys
+        crashed_at_ms = min([info.unresponsive_since_ms for _, info in entries if info.unresponsive_since_ms] or [0])
         return [
-            Member(data.replica, data.phase, data.capacity, known.get(data.list_digest), is_responsive)
-            for data, is_responsive in entries
+            Member(
+                data.replica,
+                data.phase,
+                data.capacity,
+                known.get(data.list_digest),
+                is_responsive=not info.unresponsive_since_ms,
+                follows_crash=0 < crashed_at_ms <= info.since_ms,
+            )
+            for data, info in entries
         ]
 
     def _fetch_list(self, member: MemberData) -> Steps[tuple[Key, ...] | None]:

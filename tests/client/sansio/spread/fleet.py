@@ -5,6 +5,7 @@ from collections import Counter
 from lessor.client.sansio.spread.formats import SHARDS_MAX, Paths
 from lessor.client.sansio.spread.host import Terms
 from lessor.client.sansio.spread.replica import Replica
+from lessor.client.shared.spread.shard_list import REFRESH_S
 from lessor.client.shared.spread.spread_options import parse_items
 
 from ....support.fake_service import World
@@ -52,6 +53,22 @@ class Process:
         self.client.die()
         for run in list(self.runs):
             self._forget(run)
+
+    def crash(self):
+        """Die on a host that stays up, so that the service sees the connection close."""
+        self.kill()
+        state = self.fleet.service.state
+        state.open_sessions.suspect(self.client.protocol.session_number, state.clock_ms)
+
+    def follow(self, function, *, delay_ms):
+        """Call the function that lists the shards after this delay, and then as often as a real replica does."""
+
+        def poll(last):
+            if (names := list(function())) != last:
+                self.set_list(names)
+            self.fleet.at(self.fleet.now + REFRESH_S * 1000, lambda: poll(names))
+
+        self.fleet.at(self.fleet.now + delay_ms, lambda: poll(None))
 
     def end_handler(self, run):
         if run in self.runs:

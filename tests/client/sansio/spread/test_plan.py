@@ -116,6 +116,15 @@ def test_a_new_replica_gets_the_shards_of_a_crashed_one_only_if_nobody_else_has_
     assert count_loads(plan(plan({}, old), members), members) == [8, 4]
 
 
+def test_a_replica_that_follows_a_crash_gets_only_what_is_handed_over_or_nobody_else_can_take():
+    old = [member(number, KEYS[:12], capacity=7) for number in range(3)]
+    before, late = plan({}, old), member(3, KEYS[:12], follows_crash=True)
+    assert plan(before, [*old, late]) == before
+    assert count_loads(plan(before, [*old[1:], late]), [*old[1:], late]) == [6, 6, 0]
+    assert count_loads(plan(before, [old[2], late]), [old[2], late]) == [7, 5]
+    assert count_loads(plan(before, [replace(old[0], phase=Phase.LEAVING), *old[1:], late]), [late]) == [4]
+
+
 @pytest.mark.parametrize("change", [{"is_responsive": False}, {"keys": None}])
 def test_a_replica_that_is_unresponsive_or_has_no_list_keeps_its_shards_and_gets_no_more(change):
     members = [member(number, KEYS[:12]) for number in range(3)]

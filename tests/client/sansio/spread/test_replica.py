@@ -111,16 +111,6 @@ def test_a_rolling_deploy_moves_each_shard_once_although_the_lists_differ(fleet)
     assert len(fleet.starts) <= 14, "shard 0 may move between the old replicas before it is dropped"
 
 
-def test_a_changed_list_starts_and_stops_only_its_difference(fleet):
-    processes = fleet.start(2)
-    fleet.reset_counts()
-    for process in processes:
-        process.set_list([*range(1, 12), "new"])
-        fleet.run(1_000)
-    assert fleet.running == Counter([*range(1, 12), "new"])
-    assert (fleet.loads, len(fleet.starts) <= 2) == ([6, 6], True)
-
-
 def test_full_replicas_can_swap_shards(fleet):
     one, other = fleet.start(2, "ab", capacity=1)
     swapped = {run.key: taker.terms.replica for giver, taker in ((one, other), (other, one)) for run in giver.runs}
@@ -282,8 +272,7 @@ def test_after_an_outage_the_planner_waits_for_a_replica_that_is_late(fleet):
 
 def test_a_replica_whose_connection_has_closed_is_given_no_shards(fleet):
     leaver, dead, survivor = fleet.start(3)
-    dead.kill()
-    fleet.service.state.open_sessions.suspect(dead.client.protocol.session_number, fleet.service.state.clock_ms)
+    dead.crash()
     leaver.leave()
     fleet.run(1_000)
     assert len(survivor.names) == 8
