@@ -34,6 +34,7 @@ class Fleet:
         self._running: dict[tuple[str, int], Run] = {}
         self._names = (f"replica-{number}" for number in count(1))
         Path(job.log).touch()
+        self.set_shards(range(job.shards))
         self._read_bytes = 0
         self._changed_at = time.monotonic()
         self._client = lessor.connect(job.endpoints, request_timeout=TIMEOUT_S, session_dir="")
@@ -47,6 +48,18 @@ class Fleet:
     @property
     def loads(self) -> Counter[str]:
         return Counter(replica for replica, _ in self._running)
+
+    @property
+    def owners(self) -> dict[int, str]:
+        return {shard: replica for replica, shard in self._running}
+
+    def set_shards(self, shards: range) -> None:
+        """Change the list, which the replicas see if the job has a table."""
+        self.shards = set(shards)
+        if self.job.table:
+            draft = Path(f"{self.job.table}.new")
+            draft.write_text(json.dumps(list(shards)))
+            draft.replace(self.job.table)
 
     def start(self, replicas: int = 1) -> None:
         """Start a process with this many replicas, and wait until they have joined."""
@@ -84,7 +97,7 @@ class Fleet:
                 return False
             loads = self.loads
             shares = [loads[replica] for replica in self.processes]
-            return len({shard for _, shard in self._running}) == self.job.shards and max(shares) - min(shares) <= 1
+            return self.owners.keys() == self.shards and max(shares) - min(shares) <= 1
 
         self._wait(is_even, "the shards were not spread evenly")
 

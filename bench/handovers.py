@@ -17,10 +17,10 @@ class Run:
     ended: float = math.inf
 
 
-def count_minimum_moves(loads: Mapping[str, int], replicas: Collection[str]) -> int:
-    """Return how many shards must move to even out these loads over `replicas`."""
+def count_minimum_moves(loads: Mapping[str, int], replicas: Collection[str], added: int = 0) -> int:
+    """Return how many shards must move to even out these loads over `replicas`, which also get `added` new ones."""
     total = sum(loads.values())
-    share, extra = divmod(total, len(replicas))
+    share, extra = divmod(total + added, len(replicas))
     heaviest_first = sorted((loads.get(replica, 0) for replica in replicas), reverse=True)
     return total - sum(min(load, share + (rank < extra)) for rank, load in enumerate(heaviest_first))
 

@@ -5,9 +5,10 @@ import json
 import os
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 
 import lessor
 from lessor.platforms.fd_limits import raise_fd_limit
@@ -25,6 +26,10 @@ class Job:
     settle: float
     session_dir: str
     log: str
+    table: str = ""  # if set, the replicas keep reading the shards from this file
+
+    def list_shards(self) -> range | Callable[[], list[int]]:
+        return (lambda: json.loads(Path(self.table).read_text())) if self.table else range(self.shards)
 
 
 @contextmanager
@@ -43,7 +48,7 @@ def run_with_threads(job: Job, log: int, replica: str) -> None:
             shard.sleep()
 
     with lessor.connect(job.endpoints, holder=replica, session_dir=job.session_dir) as client:
-        client.spread(job.name, range(job.shards), handle, ttl=job.ttl, settle=job.settle)
+        client.spread(job.name, job.list_shards(), handle, ttl=job.ttl, settle=job.settle)
 
 
 async def run_with_tasks(job: Job, log: int, replica: str) -> None:
@@ -52,7 +57,7 @@ async def run_with_tasks(job: Job, log: int, replica: str) -> None:
             await shard.sleep()
 
     async with lessor.aio.connect(job.endpoints, holder=replica, session_dir=job.session_dir) as client:
-        await client.spread(job.name, range(job.shards), handle, ttl=job.ttl, settle=job.settle)
+        await client.spread(job.name, job.list_shards(), handle, ttl=job.ttl, settle=job.settle)
 
 
 async def run_together(job: Job, log: int, replicas: list[str]) -> None:

@@ -2,8 +2,9 @@
 
 `python -m bench.spread moves` starts a new spread for each event. Every replica is a process with a thread for each of
 its shards. The one that is stopped or killed is the planner, so its role has to move too. A *move* is any start of
-a handler from the event until the loads are even and have stayed so for longer than `settle`. A shard is *unowned* from
-the end of one handler, or the kill of its process, to the start of the next. The table has the worst of all rounds.
+a handler, other than a shard's first, from the event until the loads are even and have stayed so for longer than
+`settle`. A shard is *unowned* from the end of one handler, or the kill of its process, to the start of the next. The
+table has the worst of all rounds.
 
 `python -m bench.spread rest` counts the requests that the leader answers, and the CPU time, while no shard moves. The
 replicas use asyncio and share a few processes, but each has its own client.
@@ -13,6 +14,7 @@ Both fail if two handlers of a shard have overlapped.
 
 import argparse
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -31,6 +33,12 @@ from .replica import Job
 MARGIN_S = 1.0
 """Added to `settle`, so that a replica has had the time to act on its end."""
 
+POLL_SPACING_S = 1.0
+"""How far apart the replicas start, and so call their functions, if the list changes."""
+
+CRASHES, CRASH_INTERVAL_S = 6, 10.0
+"""A crash loop. Each replica outlives the default `settle`, and the loop outlasts the default `ttl`."""
+
 
 def stop_planner(fleet: Fleet) -> None:
     fleet.terminate(fleet.find_planner())
@@ -38,6 +46,24 @@ def stop_planner(fleet: Fleet) -> None:
 
 def kill_planner(fleet: Fleet) -> None:
     fleet.kill(fleet.find_planner())
+
+
+def replace_planner(fleet: Fleet) -> None:
+    kill_planner(fleet)
+    fleet.start()
+
+
+def crash_in_a_loop(fleet: Fleet) -> None:
+    replace_planner(fleet)
+    for _ in range(CRASHES - 1):
+        time.sleep(CRASH_INTERVAL_S)
+        fleet.kill(list(fleet.processes)[-1])
+        fleet.start()
+
+
+def replace_shards(fleet: Fleet) -> None:
+    count = fleet.job.shards // 5
+    fleet.set_shards(range(count, count + fleet.job.shards))
 
 
 def deploy_new_first(fleet: Fleet) -> None:
@@ -65,6 +91,7 @@ class Event:
     cause: Callable[[Fleet], None]
     replicas: int = 3  # before the event
     has_session_dir: bool = False
+    has_table: bool = False
 
 
 EVENTS = {
@@ -72,6 +99,9 @@ EVENTS = {
     "sigterm": Event("SIGTERM to one of three", stop_planner),
     "kill": Event("`kill -9` of one of three", kill_planner),
     "kill-with-directory": Event("The same with a session directory", kill_planner, has_session_dir=True),
+    "replace": Event("`kill -9` of one of three, which is replaced at once", replace_planner),
+    "crash-loop": Event(f"One of three crashes {CRASHES} times, {CRASH_INTERVAL_S:g} s apart", crash_in_a_loop),
+    "list": Event("A fifth of the list is replaced", replace_shards, has_table=True),
     "deploy": Event("Deploy of three, each stopped once its successor has joined", deploy_new_first),
     "deploy-slowly": Event("The same, but stopped only after `settle`", deploy_slowly),
     "deploy-old-first": Event("The same, but stopped before its successor starts", deploy_old_first),
@@ -87,12 +117,19 @@ class Outcome:
 
 @contextmanager
 def run_fleet(
-    cluster: LocalCluster, shards: int, ttl: float | None, settle: float, *, has_session_dir: bool = False
+    cluster: LocalCluster,
+    shards: int,
+    ttl: float | None,
+    settle: float,
+    *,
+    has_session_dir: bool = False,
+    has_table: bool = False,
 ) -> Iterator[Fleet]:
     """Yield a spread without replicas, and check at the end that none of its handlers have overlapped."""
     with TemporaryDirectory() as folder:
         session_dir = str(Path(folder, "sessions")) if has_session_dir else ""
-        job = Job(cluster.endpoints, uuid4().hex, shards, ttl, settle, session_dir, str(Path(folder, "handlers.log")))
+        log, table = str(Path(folder, "handlers.log")), str(Path(folder, "table.json")) if has_table else ""
+        job = Job(cluster.endpoints, uuid4().hex, shards, ttl, settle, session_dir, log, table)
         with closing(Fleet(job)) as fleet:
             yield fleet
     for run, gap_s in find_gaps(fleet.runs):
@@ -109,15 +146,20 @@ def run_cluster() -> Iterator[LocalCluster]:
 
 
 def measure_event(cluster: LocalCluster, event: Event, shards: int, ttl: float, settle: float) -> Outcome:
-    with run_fleet(cluster, shards, ttl, settle, has_session_dir=event.has_session_dir) as fleet:
+    with run_fleet(
+        cluster, shards, ttl, settle, has_session_dir=event.has_session_dir, has_table=event.has_table
+    ) as fleet:
         for _ in range(event.replicas):
             fleet.start()
+            time.sleep(POLL_SPACING_S if event.has_table else 0)
         fleet.wait_until_even(quiet_s=settle + MARGIN_S)
-        loads, since = fleet.loads, time.monotonic()
+        owners, since = fleet.owners, time.monotonic()
         event.cause(fleet)
         fleet.wait_until_even(quiet_s=settle + MARGIN_S)
         gaps_s = [gap_s for run, gap_s in find_gaps(fleet.runs) if run.began > since]
-        return Outcome(len(gaps_s), count_minimum_moves(loads, fleet.processes), max(gaps_s, default=0.0))
+        loads = Counter(replica for shard, replica in owners.items() if shard in fleet.shards)
+        minimum = count_minimum_moves(loads, fleet.processes, added=len(fleet.shards - owners.keys()))
+        return Outcome(len(gaps_s), minimum, max(gaps_s, default=0.0))
 
 
 def report_moves(options: argparse.Namespace) -> None:

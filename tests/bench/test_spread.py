@@ -19,7 +19,7 @@ def run(*arguments: str) -> str:
 
 @pytest.mark.deep
 @needs_linux("session directories")
-@pytest.mark.parametrize(("event", "minimum"), [("join", 2), ("kill-with-directory", 2), ("deploy", 6)])
+@pytest.mark.parametrize(("event", "minimum"), [("join", 2), ("kill-with-directory", 2), ("deploy", 6), ("list", 0)])
 def test_the_moves_of_an_event_are_counted(event: str, minimum: int) -> None:
     output = run("moves", "--events", event, "--rounds", "1")
     ((moves, printed_minimum),) = re.findall(r"\| 6 \| (\d+) \| (\d+) \| [\d.]+ s \|", output)
@@ -45,6 +45,11 @@ def test_replicas_at_rest_are_measured_with_and_without_a_ttl() -> None:
 )
 def test_the_minimum_of_moves(program: Program, loads: dict[str, int], replicas: str, minimum: int) -> None:
     assert program("handovers").count_minimum_moves(loads, list(replicas)) == minimum
+
+
+def test_new_shards_can_even_out_the_loads(program: Program) -> None:
+    count = program("handovers").count_minimum_moves
+    assert [count({"a": 6, "b": 0}, ["a", "b"], added) for added in (0, 2, 6)] == [3, 2, 0]
 
 
 def test_a_gap_is_measured_from_the_latest_end_of_the_same_shard(program: Program) -> None:
