@@ -26,20 +26,23 @@ class ProgressLog:
     def __init__(self) -> None:
         self._since_ms: int | None = None
         self._warn_after_ms = FIRST_WARNING_MS
-        self._next_poll_ms = 0
+        self._next_scan_ms = 0
         self._was_refused = False
 
     def poll(self, protocol: Protocol, now_ms: int) -> None:
         """Log a warning if one is due."""
-        if now_ms < self._next_poll_ms:
+        if now_ms < self._next_scan_ms:
             return
-        self._next_poll_ms = now_ms + FIRST_WARNING_MS // 4
+        # A scan visits every request, so the next one waits until a request can have become slow.
+        self._next_scan_ms = now_ms + FIRST_WARNING_MS
         if (refusal := protocol.queue_refusal) and not self._was_refused:
             log_from_engine(log, logging.WARNING, "waiting for a lock, but %s; still trying", refusal)
         self._was_refused = bool(refusal)
         oldest = None if protocol.closed else _find_oldest_call(protocol)
         if oldest is None or now_ms - oldest.started_ms < FIRST_WARNING_MS:
             self._since_ms = None
+            if oldest is not None:
+                self._next_scan_ms = oldest.started_ms + FIRST_WARNING_MS
             return
         if self._since_ms is None:  # an outage is timed from its first slow request, even after that one times out
             self._since_ms, self._warn_after_ms = oldest.started_ms, FIRST_WARNING_MS
