@@ -24,6 +24,7 @@ JOBS = {
     r"once\(.*keep=.*replay=": {"keep": "1d", "timeout": TIMEOUT_S},
     r"once\(.*'import-day'": {"keep": "30d", "timeout": TIMEOUT_S},
     r"rate_limit\((name|'geocoder'|'llm-)": {"per": "63s"},
+    r"rate_limit\('provider'": {"per": "63s", "timeout": 5},
     r"rate_limit\(.*'llm-user'": {"per": "1m"},
     r"rate_limit\(\('(api|search)'": {"per": "1m", "timeout": 0},
     r"singleton\(.*every=": {},
