@@ -101,6 +101,10 @@ class Recipe:
     def start(self, command: str, variables: Mapping[str, str] | None = None) -> "subprocess.Popen[str]":
         """Run a command of the page, in its own process group."""
         assert command in self.commands, self.commands
+        return self.start_unlisted(command, variables)
+
+    def start_unlisted(self, command: str, variables: Mapping[str, str] | None = None) -> "subprocess.Popen[str]":
+        """Run a command that the page leaves to its reader, in its own process group."""
         log = (self.folder / f"log-{len(self._processes)}").open("w+")
         with default_signal_handling():
             process = subprocess.Popen(
