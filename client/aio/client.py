@@ -34,6 +34,7 @@ __all__ = ["Client", "Lease", "Lock", "connect"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
+T = TypeVar("T")
 
 
 class Client(LeaseClient):
@@ -157,8 +158,8 @@ class Client(LeaseClient):
     async def spread(
         self,
         name: Name,
-        shards: Shards,
-        handler: Callable[[Shard], Awaitable[object]],
+        shards: Shards[T],
+        handler: Callable[[Shard[T]], Awaitable[object]],
         *,
         capacity: int | None = None,
         ttl: Duration | None = 30.0,

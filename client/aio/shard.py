@@ -4,14 +4,16 @@ import asyncio
 from contextlib import suppress
 
 from ..durations import Duration, to_milliseconds
-from ..shared.spread.spread_host import BaseShard
+from ..shared.spread.spread_host import BaseShard, Name_co
 from .lease import Lease
 
 
-class Shard(BaseShard):
+class Shard(BaseShard[Name_co]):
     """A shard that this process is running. Each call of a handler gets a new one.
 
     The handler is cancelled when `active` becomes false.
+
+    `Shard[str]` is a shard whose name is a string. In a bare `Shard`, the name's type is `Any`.
     """
 
     __module__ = "lessor.aio"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect  # asyncio only
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, TypeAlias
+from typing import TypeAlias, TypeVar
 
 from ..durations import Duration
 from ..errors import BadRequest
@@ -16,14 +16,25 @@ from .lease_client import LeaseClient
 from .shard import Shard
 from .spread_runner import SpreadRunner
 
-Shards: TypeAlias = Iterable[Any] | Callable[[], Any]
+T = TypeVar("T")
+
+# mypy infers T only if the union has a single `Callable`.
+Shards: TypeAlias = (
+    Iterable[T]
+    | Callable[
+        [],
+        Iterable[T]
+        | Awaitable[Iterable[T] | None]  # asyncio only
+        | None,
+    ]
+)
 """The names of the shards, or a function that returns them."""
 
 
 async def spread(
     name: Name,
-    shards: Shards,
-    handler: Callable[[Shard], Awaitable[object]],
+    shards: Shards[T],
+    handler: Callable[[Shard[T]], Awaitable[object]],
     *,
     capacity: int | None = None,
     ttl: Duration | None = 30.0,
@@ -40,7 +51,10 @@ async def spread(
     A handler must return soon after `shard.active` has become false. That happens when its shard moves, when its lease
     is in jeopardy, and when the call ends. The lease is released only after the handler has ended, so a handler that
     does not stop keeps its shard from running elsewhere. If it raises or returns unasked, it is restarted after a delay
-    that grows from 1 to 30 seconds.
+    that grows from 1 to 30 seconds. Each distinct failure is logged with a traceback, and its repetitions are counted.
+
+    Handlers start with a copy of the caller's context, as tasks do. In the blocking API, each run of a handler or of
+    the list's function has its own Flask-SQLAlchemy session, and a handler's Django connections are closed after it.
 
     In asyncio, each handler runs in a task, which is cancelled when it must stop. Cancel the call to end it.
 

@@ -35,6 +35,7 @@ __all__ = ["Client", "Lease", "Lock", "connect"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
+T = TypeVar("T")
 
 
 class Client(LeaseClient):
@@ -152,8 +153,8 @@ class Client(LeaseClient):
     def spread(
         self,
         name: Name,
-        shards: Shards,
-        handler: Callable[[Shard], object],
+        shards: Shards[T],
+        handler: Callable[[Shard[T]], object],
         *,
         capacity: int | None = None,
         ttl: Duration | None = 30.0,

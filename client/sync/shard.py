@@ -1,12 +1,15 @@
 """What a handler of the blocking `spread` is given."""
 
 from ..durations import Duration, to_milliseconds
-from ..shared.spread.spread_host import BaseShard
+from ..shared.spread.spread_host import BaseShard, Name_co
 from .lease import Lease
 
 
-class Shard(BaseShard):
-    """A shard that this process is running. Each call of a handler gets a new one."""
+class Shard(BaseShard[Name_co]):
+    """A shard that this process is running. Each call of a handler gets a new one.
+
+    `Shard[str]` is a shard whose name is a string. In a bare `Shard`, the name's type is `Any`.
+    """
 
     __module__ = "lessor"
 

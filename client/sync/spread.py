@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable
-from typing import Any, TypeAlias
+from typing import TypeAlias, TypeVar
 
 from ..durations import Duration
 from ..errors import BadRequest
@@ -16,14 +16,17 @@ from .lease_client import LeaseClient
 from .shard import Shard
 from .spread_runner import SpreadRunner
 
-Shards: TypeAlias = Iterable[Any] | Callable[[], Any]
+T = TypeVar("T")
+
+# mypy infers T only if the union has a single `Callable`.
+Shards: TypeAlias = Iterable[T] | Callable[[], Iterable[T] | None]
 """The names of the shards, or a function that returns them."""
 
 
 def spread(
     name: Name,
-    shards: Shards,
-    handler: Callable[[Shard], object],
+    shards: Shards[T],
+    handler: Callable[[Shard[T]], object],
     *,
     capacity: int | None = None,
     ttl: Duration | None = 30.0,
@@ -40,7 +43,10 @@ def spread(
     A handler must return soon after `shard.active` has become false. That happens when its shard moves, when its lease
     is in jeopardy, and when the call ends. The lease is released only after the handler has ended, so a handler that
     does not stop keeps its shard from running elsewhere. If it raises or returns unasked, it is restarted after a delay
-    that grows from 1 to 30 seconds.
+    that grows from 1 to 30 seconds. Each distinct failure is logged with a traceback, and its repetitions are counted.
+
+    Handlers start with a copy of the caller's context, as tasks do. In the blocking API, each run of a handler or of
+    the list's function has its own Flask-SQLAlchemy session, and a handler's Django connections are closed after it.
 
     When the call ends, each handler works on for up to five seconds, until a successor is ready for its shard. Closing
     the client, or exiting, stops the handlers at once. In each case, the call waits for them to end.

@@ -7,7 +7,7 @@ never leave a handler half started. All threads are daemons, because it is the c
 import threading
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import Any, Final
 
@@ -16,7 +16,9 @@ from ...platforms import native
 from ...platforms.event_loops import running_loop_id
 from ..runtime import green, sigterm
 from ..sansio.spread.host import Run, Terms
+from ..sansio.spread.problems import Problem
 from ..shared.functions import ensure_finished
+from ..shared.spread.databases import closing_django_connections, own_flask_sessions
 from ..shared.spread.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, SpreadHost, log, start_thread
 from .connection import BlockingConnection
 from .lease import Lease
@@ -77,6 +79,9 @@ class SpreadRunner(SpreadHost):
     def _make_shard(self, name: object, lease: Lease) -> Shard:
         return Shard(name, lease, green.Event())
 
+    def _around_list_call(self) -> AbstractContextManager[None]:
+        return own_flask_sessions(self._cleanup_failures.add)
+
     # --- the supervisor ----------------------------------------------------------------------------------------------
 
     def _supervise(self) -> None:
@@ -113,21 +118,27 @@ class SpreadRunner(SpreadHost):
                 start_thread(relay.run, "lessor-spread-members")
 
     def _launch(self, run: Run, shard: Shard) -> None:
-        call = partial(self._context.copy().run, self._call_handler, run, shard)
+        call = partial(self._context.copy().run, self._run_shard, run, shard)
         try:
             start_thread(call, f"shard {format_name(run.item.path)}")
         except (RuntimeError, MemoryError) as error:
             text = f"the handler cannot start: {error!r}; set a `capacity`, or use lessor.aio.spread; still trying"
             self._end_handler(run, ("start", text))
 
-    def _call_handler(self, run: Run, shard: Shard) -> None:
-        """The body of a handler's thread."""
-        problem = None
+    def _run_shard(self, run: Run, shard: Shard) -> None:
+        """The body of a handler's thread. Its transactions end before a successor can start."""
+        problem, on_error = None, partial(self._cleanup_failures.add, shard=run.item.path)
         try:
-            if self._begin_handler(run):
-                ensure_finished(self._handler, self._handler(shard))
-                problem = self._log_end(run, None)
-        except BaseException as error:  # noqa: BLE001 - even SystemExit would end only this thread, and in silence
-            problem = self._log_end(run, error)
+            with closing_django_connections(on_error), own_flask_sessions(on_error):
+                problem = self._call_handler(run, shard)
         finally:
             self._end_handler(run, problem)
+
+    def _call_handler(self, run: Run, shard: Shard) -> Problem | None:
+        try:
+            if not self._begin_handler(run):
+                return None
+            ensure_finished(self._handler, self._handler(shard))
+        except BaseException as error:  # noqa: BLE001 - even SystemExit would end only this thread, and in silence
+            return self._log_end(run, error)
+        return self._log_end(run, None)

@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Final
 
 from ....core.text import format_name
@@ -9,6 +10,7 @@ from ...clock import now_ms
 from ...runtime import green
 from ...sansio.spread.formats import Key, Paths
 from ...sansio.spread.host import Item
+from .failure_log import describe_failure, identify_failure
 from .spread_options import collect_names, parse_items
 
 REFRESH_S: Final = 5.0
@@ -33,24 +35,26 @@ class ShardList:
         self._label = format_name(paths.root)
         self._names: object = None  # the last valid list
         self._warn_at_ms: int | None = None  # while a call is in progress
-        self._problem, self._logged_at_ms = "", 0
+        self._problem: int | str | None = None  # identifies the failure that was logged last
+        self._logged_at_ms = 0
 
-    def follow(self, on_change: Callable[[dict[Key, Item]], None], on_refusal: Callable[[Exception], None]) -> None:
-        """Pass on each new list until the spread has ended, or the error if the first list is invalid."""
+    def follow(
+        self,
+        on_change: Callable[[dict[Key, Item]], None],
+        on_refusal: Callable[[Exception], None],
+        around_call: Callable[[], AbstractContextManager[None]],
+    ) -> None:
+        """Pass on each new list until the spread has ended, or the error if the first list is invalid.
+
+        Each list is also read and checked within `around_call`, since it may be a lazy query.
+        """
         while not self._ended.is_set():
             self._warn_at_ms = now_ms() + SLOW_MS
-            try:
-                names = collect_names(self._function())
-            except BaseException as error:  # noqa: BLE001 - even SystemExit would end only this thread, and in silence
-                self._log_failure(error, with_traceback=True)
-            else:
-                try:
-                    self._update(names, on_change)
-                except Exception as error:  # noqa: BLE001 - an item's own methods may raise anything
-                    if self._names is None:
-                        on_refusal(error)
-                        return
-                    self._log_failure(error, with_traceback=False)
+            with around_call():
+                refusal = self._refresh(on_change)
+            if refusal is not None:
+                on_refusal(refusal)
+                return
             self._warn_at_ms = None
             self._ended.wait(REFRESH_S)
 
@@ -66,20 +70,34 @@ class ShardList:
     def _effect(self) -> str:
         return "this replica has none yet" if self._names is None else "the last list stays"
 
+    def _refresh(self, on_change: Callable[[dict[Key, Item]], None]) -> Exception | None:
+        """Call the function once. Return the error if this is the first list, and it is invalid."""
+        try:
+            names = collect_names(self._function())
+        except BaseException as error:  # noqa: BLE001 - even SystemExit would end only this thread, and in silence
+            self._log_failure(error, with_traceback=True)
+            return None
+        try:
+            self._update(names, on_change)
+        except Exception as error:  # noqa: BLE001 - an item's own methods may raise anything
+            if self._names is None:
+                return error
+            self._log_failure(error, with_traceback=False)
+        return None
+
     def _update(self, names: object, on_change: Callable[[dict[Key, Item]], None]) -> None:
         if self._names is None or not isinstance(names, list) or names != self._names:
             on_change(parse_items(names, self._paths))
             self._names = names
-        if self._problem:
-            self._problem = ""
+        if self._problem is not None:
+            self._problem = None
             log.warning("spread %s: the shards can be listed again", self._label)
 
     def _log_failure(self, error: BaseException, *, with_traceback: bool) -> None:
-        problem = f"{type(error).__name__}: {error}"
+        text = describe_failure(error)
+        problem = identify_failure(error) if with_traceback else text
         is_new = problem != self._problem
         if (is_new or now_ms() >= self._logged_at_ms + REPEAT_MS) and not self._ended.is_set():
             self._problem, self._logged_at_ms = problem, now_ms()
             message = "spread %s: cannot list the shards, so %s: %s"
-            log.error(
-                message, self._label, self._effect, problem, exc_info=error if with_traceback and is_new else None
-            )
+            log.error(message, self._label, self._effect, text, exc_info=error if with_traceback and is_new else None)

@@ -3,10 +3,11 @@
 import logging
 import threading
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar, copy_context
 from functools import partial
 from importlib import import_module
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, Generic
 
 from ....core.text import format_name
 from ....core.wire.events import DATA_CHANGED, DELETED, OWNERS_CHANGED
@@ -22,8 +23,19 @@ from ..callbacks import import_traceback_modules
 from ..connection import BaseConnection
 from ..lease import BaseLease
 from ..notify import make_subscriber, run_inline
+from .databases import closing_django_connections
+from .failure_log import FailureLog, format_message
 from .shard_list import ShardList
 from .spread_options import collect_names, parse_items
+
+if TYPE_CHECKING:  # the default keeps a bare `Shard` valid, but `typing` accepts one only from Python 3.13 on
+    from typing_extensions import TypeVar
+
+    Name_co = TypeVar("Name_co", covariant=True, default=Any)
+else:
+    from typing import TypeVar
+
+    Name_co = TypeVar("Name_co", covariant=True)
 
 CHECK_S: Final = 1.0
 """How often a spread checks that its client has not failed, since that client could no longer report it."""
@@ -36,10 +48,10 @@ log = logging.getLogger("lessor.client.spread")
 _current_run: ContextVar[Run | None] = ContextVar("lessor_spread_run", default=None)
 
 
-class BaseShard:
+class BaseShard(Generic[Name_co]):
     """Base class of the blocking and asyncio shards."""
 
-    def __init__(self, name: Any, lease: Any, stop: Any) -> None:
+    def __init__(self, name: Name_co, lease: Any, stop: Any) -> None:
         """Shards are created by `spread`, not by user code."""
         self._name = name
         self._lease = lease
@@ -49,7 +61,7 @@ class BaseShard:
         return f"<Shard {self._name!r} token={self._lease.token}{'' if self.active else ' stopping'}>"
 
     @property
-    def name(self) -> Any:
+    def name(self) -> Name_co:
         """The item of the list, as the caller gave it."""
         return self._name
 
@@ -79,6 +91,8 @@ class SpreadHost:
         self._make_lease = make_lease
         self._label = format_name(terms.paths.root)
         self._context = copy_context()
+        self._handler_failures = FailureLog(self._label, "the handler")
+        self._cleanup_failures = FailureLog(self._label, "the database cleanup")
         self._replica = Replica(self._protocol, terms, self)
         self._shards: dict[Run, BaseShard] = {}  # those whose handlers have not ended
         self._has_left = False
@@ -144,6 +158,9 @@ class SpreadHost:
     def _set_member_watch(self, *, is_wanted: bool) -> None:
         raise NotImplementedError
 
+    def _around_list_call(self) -> AbstractContextManager[None]:
+        return nullcontext()
+
     def _prepare(self, shards: object, function: Callable[[], object] | None) -> None:
         """Check the list, unless `function` is to provide it. Call this in the caller's thread."""
         if function is None:
@@ -164,7 +181,8 @@ class SpreadHost:
 
     def _follow(self, shard_list: ShardList) -> None:
         try:
-            shard_list.follow(self._set_items, self._fail)
+            with closing_django_connections(self._cleanup_failures.add):
+                shard_list.follow(self._set_items, self._fail, self._around_list_call)
         except BaseException as error:  # noqa: BLE001 - the replica would otherwise wait for a list forever
             self._fail(error)
 
@@ -197,7 +215,10 @@ class SpreadHost:
             self._error = ClientClosed(f"spread {self._label} has ended, because its client has failed or was closed")
             for run in list(self._shards):
                 self.stop_handler(run)
-        return self._has_left and not self._shards
+        is_over = self._has_left and not self._shards
+        self._handler_failures.report(is_final=is_over)
+        self._cleanup_failures.report(is_final=is_over)
+        return is_over
 
     def _begin_handler(self, run: Run) -> bool:
         """Return whether the handler is still to be called. Call this in its own context."""
@@ -215,10 +236,10 @@ class SpreadHost:
         if error is None or (isinstance(error, ClientClosed) and not is_active):
             log.info("spread %s: stopped shard %s", self._label, name)
         elif isinstance(error, Unavailable | LeaseLost | NotHeldError) and not is_active:
-            return "outage", f"a request to lessor failed while the handler was stopping: {error}"
+            return "outage", f"a request to lessor failed while the handler was stopping: {format_message(error)}"
         else:
             outcome = "; it will be restarted" if is_active else " while it was stopping"
-            log.error("spread %s: the handler of shard %s failed%s", self._label, name, outcome, exc_info=error)
+            self._handler_failures.add(error, run.item.path, outcome)
         return None
 
     def _end_handler(self, run: Run, problem: Problem | None) -> None:

@@ -1,0 +1,95 @@
+"""Does for a spread's threads what Flask-SQLAlchemy and Django do for a request. It imports neither of them."""
+
+import os
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from contextvars import copy_context
+from copy import copy
+from functools import partial
+from typing import Any, TypeAlias
+
+OnError: TypeAlias = Callable[[BaseException], None]
+
+
+@contextmanager
+def own_flask_sessions(on_error: OnError) -> Iterator[None]:
+    """Give the block its own Flask-SQLAlchemy sessions, if the current application has any, and then remove them."""
+    pid, cleanups = os.getpid(), ExitStack()
+    _attempt(partial(_separate_sessions, cleanups, on_error), on_error)
+    try:
+        yield
+    finally:
+        if os.getpid() == pid:  # a forked child shares its sockets with the parent, which still uses them
+            cleanups.close()
+
+
+@contextmanager
+def closing_django_connections(on_error: OnError) -> Iterator[None]:
+    """Close this thread's Django connections after the block. A pool would never get them back otherwise."""
+    pid = os.getpid()
+    try:
+        yield
+    finally:
+        if os.getpid() == pid:
+            _attempt(partial(_close_connections, on_error), on_error)
+
+
+def _attempt(step: Callable[[], object], on_error: OnError) -> None:
+    try:
+        step()
+    except BaseException as error:  # noqa: BLE001 - it must neither keep a shard nor prevent the other steps
+        on_error(error)
+
+
+def _separate_sessions(cleanups: ExitStack, on_error: OnError) -> None:
+    """Replace the application context with a shallow copy, because a session belongs to the identity of a context.
+
+    The copy shares `g` and all else. It is not pushed, since that sends signals, and popping it would run the teardown
+    hooks, which close the caller's resources.
+    """
+    if not (extensions := _find_extensions()):
+        return
+    callers = sys.modules["flask.globals"].app_ctx._get_current_object()  # noqa: SLF001 - public, despite its name
+    variables = [variable for variable, value in copy_context().items() if value is callers]
+    if not variables:
+        raise RuntimeError("this version of Flask is not supported, so use `with app.app_context()` in each handler")
+    own = copy(callers)
+    for variable in variables:
+        cleanups.callback(variable.reset, variable.set(own))
+    for extension in extensions:
+        registry = getattr(extension.session, "registry", None)  # tests often put a plain session there
+        if registry is not None and not registry.has():  # with a custom `scopefunc`, it may still be the caller's
+            cleanups.callback(_attempt, extension.session.remove, on_error)
+    for variable in variables:
+        cleanups.callback(variable.set, own)  # this runs first, in case the block has left another context pushed
+
+
+def _find_extensions() -> set[Any]:
+    """Return the current application's instances of Flask-SQLAlchemy 3. Earlier ones have a session for each thread."""
+    kind = getattr(sys.modules.get("flask_sqlalchemy.extension"), "SQLAlchemy", None)
+    if kind is None or not sys.modules["flask"].has_app_context():
+        return set()
+    app = sys.modules["flask"].current_app
+    # `extensions` names only the last instance, but each one registers a method as a teardown hook.
+    owners = [getattr(hook, "__self__", None) for hook in app.teardown_appcontext_funcs]
+    return {each for each in [app.extensions.get("sqlalchemy"), *owners] if isinstance(each, kind)}
+
+
+def _close_connections(on_error: OnError) -> None:
+    """Django keeps connections by thread and not by context, so the copied context holds none of the caller's."""
+    connections = getattr(sys.modules.get("django.db"), "connections", None)
+    if connections is None or not sys.modules["django.conf"].settings.configured:
+        return
+    options = {"initialized_only": True} if sys.modules["django"].VERSION >= (4, 1) else {}
+    for connection in connections.all(**options):
+        if _is_private(connection):
+            _attempt(connection.close, on_error)  # this also rolls back an atomic block that was left open
+
+
+def _is_private(connection: Any) -> bool:
+    try:
+        connection.validate_thread_sharing()
+    except sys.modules["django.db"].DatabaseError:  # another's, as when gevent patched threads after Django's import
+        return False
+    return not connection.allow_thread_sharing
