@@ -59,7 +59,8 @@ async def spread(
     In asyncio, each handler runs in a task, which is cancelled when it must stop. Cancel the call to end it.
 
     When the call ends, each handler works on for up to five seconds, until a successor is ready for its shard. Closing
-    the client, or exiting, stops the handlers at once. In each case, the call waits for them to end.
+    the client, or exiting, stops the handlers at once. In each case, the call waits for them to end. At exit, that is
+    too late for executors and `multiprocessing`, so end the call first.
 
     If the call is on the main thread and SIGTERM has its default action, that signal ends every spread in the process,
     which then exits with status 143. A second SIGTERM kills it.
