@@ -19,8 +19,8 @@ class Member:
 
     The same goes for one whose `keys` are None because its list could not be read.
 
-    A replica *follows a crash* if it joined after some member had become unresponsive. It may be that member's
-    replacement, and should then inherit its shards instead of taking others. It may also be about to crash again.
+    A replica that *follows a crash* may be the replacement of an unresponsive member. It should then inherit that
+    member's shards instead of taking others. It may also be about to crash again.
     """
 
     replica: ReplicaId

@@ -204,7 +204,7 @@ class Planner:
                 keys = yield from self._fetch_list(data)
             if keys is not None:
                 known[data.list_digest] = self._lists[data.list_digest] = keys
-        crashed_at_ms = min([info.unresponsive_since_ms for _, info in entries if info.unresponsive_since_ms] or [0])
+        replacements = _find_replacements([info for _, info in entries])
         return [
             Member(
                 data.replica,
@@ -212,7 +212,7 @@ class Planner:
                 data.capacity,
                 known.get(data.list_digest),
                 is_responsive=not info.unresponsive_since_ms,
-                follows_crash=0 < crashed_at_ms <= info.since_ms,
+                follows_crash=info.claim in replacements,
             )
             for data, info in entries
         ]
@@ -242,6 +242,19 @@ class Planner:
         else:
             cause = f"the replicas' lists together have more than {SHARDS_MAX} shards"
         self._host.warn(f"{count} of {count + len(assignment.owners)} shards have no owner, because {cause}")
+
+
+def _find_replacements(members: list[ClaimInfo]) -> set[int]:
+    """Return the claims of the members that follow a crash, given all members in the order in which they joined.
+
+    Each crash explains only one. If many replicas are replaced at once, the survivors would otherwise get all orphans.
+    """
+    crashes_ms = [info.unresponsive_since_ms for info in members if info.unresponsive_since_ms]
+    if not crashes_ms:
+        return set()
+    first_ms = min(crashes_ms)
+    later = [info.claim for info in members if not info.unresponsive_since_ms and info.since_ms >= first_ms]
+    return set(later[-len(crashes_ms) :])
 
 
 def _request(request: PreparedRequest[T]) -> Steps[T]:

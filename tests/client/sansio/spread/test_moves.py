@@ -177,3 +177,26 @@ def test_the_shards_of_several_replicas_that_crash_together_move_once(seed):
         victim.crash()
     fleet.run(TTL_MS + 1_000)
     assert (Counter(fleet.starts), fleet.loads) == (own, [8, 8, 8])
+
+
+@seeds
+def test_several_replicas_that_are_replaced_together_do_not_overload_the_survivors(seed):
+    rng, fleet = Random(seed), Fleet()
+    victims = rng.sample(start_one_by_one(fleet, rng, 5, range(20)), rng.randint(2, 4))
+    own = Counter(name for victim in victims for name in victim.names)
+    for victim in victims:
+        victim.crash()
+    fleet.run(rng.randrange(8_000))
+    for _ in victims:
+        fleet.add(range(20))
+    fleet.run(TTL_MS + 1_000)
+    assert (Counter(fleet.starts), fleet.loads) == (own, [4] * 5)
+
+
+def test_a_crash_holds_back_only_one_of_the_replicas_that_join():
+    fleet = Fleet()
+    fleet.start(2)[1].crash()
+    fleet.run(100)
+    joiners = fleet.start(3)
+    fleet.run(TTL_MS // 3)
+    assert (any(each.runs for each in joiners[:2]), joiners[2].runs) == (True, {})
