@@ -146,8 +146,9 @@ class Event:
         """Return whether this event affects `path` or, with `below`, any path under it."""
         if namespace != self.namespace:
             return not namespace
-        paths = (self.path, *self.others)
-        return path in paths or (below and any(other[: len(path)] == path for other in paths))
+        if not below:
+            return path == self.path or path in self.others
+        return any(other[: len(path)] == path for other in (self.path, *self.others))
 
 
 @wire(217)

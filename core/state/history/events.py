@@ -7,7 +7,7 @@ gives every node the same events at the same revisions, but nodes may differ in 
 
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from operator import attrgetter
@@ -20,6 +20,7 @@ from ...wire.results import EventPage
 from ..containers.work import DECODING_COST, EXPANSION_COST, PATH_COST, ROW_COST, Meter, Sliced
 from ..quotas.size import FRAME_BYTES
 from ..records import StateHeader
+from .recent_reads import RecentReads, Span
 
 
 def revision_before(item: EventOrRun) -> int:
@@ -55,21 +56,28 @@ class PageBuilder:
         # Revision 0 stands for the beginning, whatever its number. Only a restored cluster had a history before that.
         self._is_from_beginning = not query.after and not header.is_restored
         self.cursor = self._after = self._start if self._is_from_beginning else query.after
-        self._query = query
+        self.query = query
         self._can_see = can_see
         self._names = [name.encode() for name in (query.namespace, *query.path)] if query.namespace else []
-        self._events: list[Event] = []
+        self._matches: list[Event] = []
+        self._events: list[Event] = []  # the matches that the reader may see
         self._size = self._missed_upto = 0
         self._is_closed = False
 
     def is_full(self) -> bool:
-        is_large = len(self._events) >= self._query.limit or self._size >= limits.PAGE_BYTES_FOR_CLIENTS
+        is_large = len(self._events) >= self.query.limit or self._size >= limits.PAGE_BYTES_FOR_CLIENTS
         return is_large or self._is_closed
 
     @property
     def revisions_left(self) -> int:
         """How far the page must still reach. Clients take an empty page that covers less as the end of the history."""
         return max(self._after, self._missed_upto) + limits.LIST_SEARCH_MAX - self.cursor
+
+    @property
+    def span(self) -> Span:
+        """What has been examined since the last gap."""
+        after = max(self._after, self._missed_upto)
+        return Span(after, self.cursor, [event for event in self._matches if event.revision > after])
 
     def may_match(self, encoded: bytes) -> bool:
         """Return False if these encoded events lack one of the query's names, so that they need not be decoded."""
@@ -86,24 +94,30 @@ class PageBuilder:
 
     def scan(self, events: Iterable[Event], last: int) -> None:
         """Advance to revision `last`, or until the page is full."""
-        query = self._query
-        for event in events:
-            if self.is_full() or event.revision > last:
+        if self.is_full():
+            return
+        query = self.query
+        for event in events:  # every watch reads every event, so one that does not match must cost little
+            if event.revision > last:
                 break
             if event.revision <= self.cursor:
                 continue
             self.meter.work += 1
             self.cursor = event.revision
-            paths = (event.path, *event.others)
-            if event.concerns(query.namespace, query.path, below=query.below) and any(
-                self._can_see(event.namespace, path) for path in paths
-            ):
-                self._events.append(event)
-                self._size += sum(len(segment.encode()) for path in paths for segment in path) + len(event.why.encode())
-                self._size += FRAME_BYTES * len(event.others)  # many short paths are slow to encode
-                self.meter.work += ROW_COST + PATH_COST * len(event.others)
-        if not self.is_full():
-            self.cursor = max(self.cursor, last)
+            if event.concerns(query.namespace, query.path, below=query.below):
+                self._matches.append(event)
+                self._add_if_visible(event)
+                if self.is_full():
+                    return
+        self.cursor = max(self.cursor, last)
+
+    def _add_if_visible(self, event: Event) -> None:
+        paths = (event.path, *event.others)
+        if any(self._can_see(event.namespace, path) for path in paths):
+            self._events.append(event)
+            self._size += sum(len(segment.encode()) for path in paths for segment in path) + len(event.why.encode())
+            self._size += FRAME_BYTES * len(event.others)  # many short paths are slow to encode
+            self.meter.work += ROW_COST + PATH_COST * len(event.others)
 
     def build(self, latest: int) -> EventPage:
         start = 0 if self._is_from_beginning and not self._missed_upto else self._start  # or readers would see a reset
@@ -116,10 +130,11 @@ class History:
     A run counts as the events that it stands for, so the oldest run may be retained only in part.
     """
 
-    __slots__ = ("_items", "archive_reads", "archived_upto")
+    __slots__ = ("_items", "_recent_reads", "archive_reads", "archived_upto")
 
     def __init__(self) -> None:
         self._items: deque[EventOrRun] = deque()
+        self._recent_reads = RecentReads()
         self.archived_upto: int | None = None
         """The last revision written to the archive, if there is one. Later events stay here, however many there are."""
         self.archive_reads: list[ArchiveRead] = []
@@ -145,6 +160,7 @@ class History:
     def restore(self, items: Sequence[EventOrRun], revision: int) -> None:
         """Replace the history with the longest contiguous suffix of `items` that ends at `revision`."""
         self._items.clear()
+        self._recent_reads = RecentReads()
         evicted_upto = revision - limits.EVENTS_RETAINED
         for item in reversed(items):
             if item.revision != revision or revision <= evicted_upto:
@@ -170,6 +186,11 @@ class History:
 
     def _evicted_upto(self, if_empty: int) -> int:
         return self._items[-1].revision - len(self) if self._items else if_empty
+
+    def read_recent(self, page: PageBuilder) -> None:
+        """Begin the page with what earlier reads of the same name have found."""
+        if (span := self._recent_reads.find(page.query, page.cursor)) is not None:
+            page.scan(span.events, min(span.last, page.cursor + page.revisions_left))
 
     def read_archive(self, page: PageBuilder) -> Sliced[None]:
         """Fill the page with events that are no longer in memory. More of them may be evicted at each yield."""
@@ -211,14 +232,18 @@ class History:
         if page.revisions_left > 0:
             page.skip_gap(self._evicted_upto(latest - in_batch))
         last = page.cursor + page.revisions_left
+        if self._items:
+            page.scan(self._iter_events(page, last), min(self._items[-1].revision, last))
+        self._recent_reads.add(page.query, page.span)
+        return page.build(latest)
+
+    def _iter_events(self, page: PageBuilder, last: int) -> Iterator[Event]:
+        """Yield the events after the page's cursor. Skip the runs that cannot match, and stop at one beyond `last`."""
         for item in islice(self._items, self._find_after(page.cursor), None):
-            if page.is_full() or page.cursor >= last:
-                break
-            events: Iterable[Event] = ()
             if not isinstance(item, RenewalRun):
-                events = (item,)
+                yield item
+            elif max(page.cursor, revision_before(item)) >= last:
+                return
             elif page.may_match(item.leases):
                 page.meter.work += EXPANSION_COST * item.count
-                events = item.expand(page.cursor)
-            page.scan(events, min(item.revision, last))
-        return page.build(latest)
+                yield from item.expand(page.cursor)

@@ -169,6 +169,7 @@ class Queries:
                 return self._read_registers(query)
             case ReadEvents():
                 page = PageBuilder(query, can_see, self._meter, self._context.header)
+                self._history.read_recent(page)
                 yield from self._history.read_archive(page)
                 in_batch = sum(map(count_events, self._context.outcome.emitted))
                 return self._history.page(page, self._context.header.revision, in_batch)
