@@ -88,12 +88,14 @@ def to_path(name: object) -> tuple[str, ...]:
     """Convert a string or a sequence of strings to a path, raising BadRequest for any other value."""
     if isinstance(name, str):
         return (normalize(name),)
+    if isinstance(name, tuple):  # first, because the check for a Sequence takes longer than the conversion
+        return tuple([_to_segment(segment, allow_ids=True) for segment in name])
     if not isinstance(name, Sequence) or isinstance(name, bytes):
         if isinstance(name, Resource):
             raise BadRequest("this call takes a name; pass the result of read() or units() to lock() or try_lock()")
         raise BadRequest(f"a name must be a string, got {type(name).__name__}; {_ID_HINT}")
     # Only a tuple may hold IDs. A list or a range of them is more likely to be meant as several names.
-    return tuple([_to_segment(segment, allow_ids=isinstance(name, tuple)) for segment in name])
+    return tuple([_to_segment(segment, allow_ids=False) for segment in name])
 
 
 def _to_segment(segment: object, *, allow_ids: bool) -> str:

@@ -570,7 +570,7 @@ def check_path(path: tuple[str, ...]) -> None:
         raise BadRequest(f"a path must have at most {limits.PATH_SEGMENTS_MAX} segments, got {len(path)}")
     for segment in path:
         _check_name("a name", segment)
-    if len(path) > 1 and (size := sum(len(segment.encode()) for segment in path)) > limits.PATH_BYTES_MAX:
+    if len(path) > 1 and (size := len("".join(path).encode())) > limits.PATH_BYTES_MAX:
         raise BadRequest(f"a path must have at most {limits.PATH_BYTES_MAX} bytes in UTF-8, got {size}")
 
 
