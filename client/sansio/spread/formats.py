@@ -6,7 +6,8 @@ any array. A change that they could not ignore needs the next number.
 
 import enum
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cached_property
 from hashlib import blake2b
 from typing import Any, Final, TypeAlias
 
@@ -124,17 +125,38 @@ def decode_member(data: bytes) -> MemberData:
 # --- the plan ---------------------------------------------------------------------------------------------------------
 
 
-@value
 class Plan:
-    """A decoded plan."""
+    """A plan whose shares are decoded on demand. Every replica reads every plan, but most need only their own share."""
 
-    owners: Mapping[bytes, ReplicaId]  # by key, or by its prefix
+    def __init__(self, shares: Sequence[tuple[ReplicaId, bytes, bytes]]) -> None:
+        self._shares = shares  # each with its prefixes and its full keys
+
+    @property
+    def replica_count(self) -> int:
+        return len(self._shares)
+
+    def select(self, replica: ReplicaId, keys: Iterable[Key]) -> list[Key]:
+        """Return those of the keys that this replica owns."""
+        share = _index_owners([share for share in self._shares if share[0] == replica])
+        return [key for key in keys if key[:PREFIX_BYTES] in share or key in share] if share else []
 
     def find_owner(self, key: Key) -> ReplicaId | None:
-        return self.owners.get(key) or self.owners.get(key[:PREFIX_BYTES])
+        return self._owners.get(key) or self._owners.get(key[:PREFIX_BYTES])
+
+    @cached_property
+    def _owners(self) -> dict[bytes, ReplicaId]:
+        return _index_owners(self._shares)
 
 
-NO_PLAN: Final = Plan({})
+NO_PLAN: Final = Plan(())
+
+
+def _index_owners(shares: Iterable[tuple[ReplicaId, bytes, bytes]]) -> dict[bytes, ReplicaId]:
+    """Return the owners by key, or by its prefix."""
+    owners: dict[bytes, ReplicaId] = {}
+    for replica, short, full in shares:
+        owners |= dict.fromkeys(_split(short, PREFIX_BYTES) + _split(full, KEY_BYTES), replica)
+    return owners
 
 
 def encode_plan(owners: Mapping[Key, ReplicaId], listed: Iterable[Key]) -> bytes:
@@ -156,15 +178,15 @@ def decode_plan(data: bytes) -> Plan:
         return NO_PLAN
     match _unwrap(data):
         case [list(shares), *_]:
-            owners: dict[bytes, ReplicaId] = {}
-            for share in shares:
-                match share:
-                    case [bytes(replica), bytes(short), bytes(full), *_]:
-                        owners |= dict.fromkeys(_split(short, PREFIX_BYTES) + _split(full, KEY_BYTES), replica)
-                    case _:
-                        raise Malformed("this is not a replica's share of a plan")
-            return Plan(owners)
+            return Plan(list(map(_check_share, shares)))
     raise Malformed("this is not a plan")
+
+
+def _check_share(share: object) -> tuple[ReplicaId, bytes, bytes]:
+    match share:
+        case [bytes(replica), bytes(short), bytes(full), *_]:
+            return replica, short, full
+    raise Malformed("this is not a replica's share of a plan")
 
 
 def _unwrap(data: bytes) -> list[Any]:

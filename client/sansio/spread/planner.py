@@ -36,6 +36,12 @@ POLL_MS: Final = 5_000
 RETRY_MS: Final = 500
 """The delay after a round that has failed, or that has found a list in the middle of a change."""
 
+REST_MS_MAX: Final = 1_000
+"""How long the planner of the largest spreads rests after a plan, so that the next one covers many changes at once."""
+
+SIZE_PER_REST_MS: Final = 1_000
+"""A spread's size is its replicas times its shards, since each replica reads every plan. A small one needs no rest."""
+
 
 class Planner:
     """Waits for the planner's lock, and plans in rounds while it has it.
@@ -62,7 +68,7 @@ class Planner:
         self._alarm = Alarm(protocol, self._step)
         self._lock: StandingClaim | None = None
         self._resume_at_ms: int | None = None
-        self._next_round_ms = 0
+        self._next_round_ms = self._rest_until_ms = 0
         self._is_in_round = self._is_watching = self._is_stopped = False
         self._rejoin_at_ms = 0
         self._lists: dict[bytes, tuple[Key, ...]] = {}  # by digest
@@ -111,7 +117,7 @@ class Planner:
         self._set_watching(is_wanted=self._lock.is_held)
         if not self._lock.is_held or self._is_in_round or self._resume_at_ms is None:
             return
-        if now_ms < (at_ms := max(self._resume_at_ms, self._next_round_ms)):
+        if now_ms < (at_ms := max(self._resume_at_ms, self._next_round_ms, self._rest_until_ms)):
             self._alarm.set(at_ms)
             return
         assert self._lock.lease is not None
@@ -178,6 +184,8 @@ class Planner:
         if data != register.data:
             yield from _request(operations.write_register(namespace, path, lease.token, data, register.version))
         self._last_round = members, data
+        rest_ms = min(len(members) * len(assignment.owners) // SIZE_PER_REST_MS, REST_MS_MAX)
+        self._rest_until_ms = self._protocol.now_ms + rest_ms
         self._adopted = assignment.orphans or self._adopted
         self._report_unowned(assignment)
 

@@ -30,6 +30,12 @@ from .problems import REPEAT_MS, Problem, Problems
 CLAIMS_AT_ONCE: Final = 64
 """A claim makes the old owner stop, so a large hand-over is paced to keep each shard idle only briefly."""
 
+UNANSWERED_PER_SPREAD: Final = 512
+UNANSWERED_MIN: Final = 2
+"""How many claims may await the service's first response: for all replicas in the plan together, and at least for each.
+
+More would not be granted sooner, but other clients would wait behind them, and the leader would refuse many as busy."""
+
 REVIEWS_PER_TICK: Final = 128
 """Waking thousands of threads in one tick would hold up the client's renewals for seconds. It also bounds the releases
 in flight."""
@@ -82,6 +88,7 @@ class Shards:
         self._alarm = Alarm(protocol, self._step)
         self._items: Mapping[Key, Item] = {}
         self._plan = NO_PLAN
+        self._share: dict[Key, None] = {}  # the listed shards that the plan gives to this replica
         self._may_claim = False
         self._is_leaving = self._is_closing = False
         self._slots: dict[Key, _Slot] = {}
@@ -90,6 +97,7 @@ class Shards:
         self._sweep_at_ms = 0
         self._unclaimed: dict[_Slot, None] = {}  # those that wait for their turn to be claimed
         self._recent_claims: dict[_Slot, None] = {}
+        self._unanswered: set[_Slot] = set()  # those whose claim is neither granted nor queued yet
         self._outgoing: dict[_Slot, None] = {}  # those that run on until a successor is waiting
         self._occupied = 0  # how many have a claim or a lease
         self._releases = 0  # how many are in flight
@@ -101,11 +109,11 @@ class Shards:
 
     def set_items(self, items: Mapping[Key, Item]) -> None:
         self._items = items
-        self._review_all()
+        self._update_share()
 
     def set_plan(self, plan: Plan) -> None:
         self._plan, self._may_claim = plan, True
-        self._review_all()
+        self._update_share()
 
     def suspend_claims(self) -> None:
         """Make no claims until the next plan, because this one may be outdated."""
@@ -132,10 +140,14 @@ class Shards:
 
     # --- events ------------------------------------------------------------------------------------------------------
 
-    def _review_all(self) -> None:
-        for key, item in self._items.items():
+    def _update_share(self) -> None:
+        self._share = dict.fromkeys(self._plan.select(self._terms.replica, self._items))
+        for key in self._share:
             if key not in self._slots and self._is_wanted(key):
-                self._slots[key] = _Slot(key, item)
+                self._slots[key] = _Slot(key, self._items[key])
+        self._review_all()
+
+    def _review_all(self) -> None:
         self._changed = dict.fromkeys(self._slots.values())
         self._alarm.set()
 
@@ -143,8 +155,13 @@ class Shards:
         self._changed[slot] = None
         self._alarm.set()
 
+    def _on_queued(self, slot: _Slot) -> None:
+        self._unanswered.discard(slot)
+        self._alarm.set()
+
     def _on_acquired(self, slot: _Slot, result: AcquireResult | LessorError) -> None:
         slot.acquire = None
+        self._unanswered.discard(slot)
         self._recent_claims.pop(slot, None)
         try:
             slot.lease = expect(result, LeaseRecord)
@@ -203,7 +220,7 @@ class Shards:
             slot, _ = self._changed.popitem()
             if self._slots.get(slot.key) is slot:
                 self._review(slot)
-        while self._unclaimed and self._may_claim and self._has_room and len(self._recent_claims) < CLAIMS_AT_ONCE:
+        while self._unclaimed and self._may_claim and self._has_room and not self._must_pace:
             slot, _ = self._unclaimed.popitem()
             if self._is_wanted(slot.key):  # otherwise its review is still to come
                 self._claim(slot)
@@ -222,6 +239,11 @@ class Shards:
         return REVIEWS_PER_TICK - (0 if self._are_releases_failing else self._releases)
 
     @property
+    def _must_pace(self) -> bool:
+        unanswered_max = max(UNANSWERED_MIN, UNANSWERED_PER_SPREAD // max(1, self._plan.replica_count))
+        return len(self._recent_claims) >= CLAIMS_AT_ONCE or len(self._unanswered) >= unanswered_max
+
+    @property
     def _has_room(self) -> bool:
         return self._occupied < self._terms.capacity
 
@@ -231,7 +253,7 @@ class Shards:
         return bool(self._unclaimed) and not self._has_room
 
     def _is_wanted(self, key: Key) -> bool:
-        return not self._is_leaving and key in self._items and self._plan.find_owner(key) == self._terms.replica
+        return not self._is_leaving and key in self._share
 
     def _review(self, slot: _Slot) -> None:
         self._outgoing.pop(slot, None)
@@ -273,10 +295,9 @@ class Shards:
     def _must_give_up(self, slot: _Slot, lease: LeaseRecord) -> bool:
         if lease.has_ended or self._is_closing or slot.key not in self._items:
             return True
-        owner = self._plan.find_owner(slot.key)
-        if self._is_leaving and (owner is None or slot.run is None):
+        if self._is_leaving and (slot.run is None or self._plan.find_owner(slot.key) is None):
             return True
-        if owner == self._terms.replica:
+        if slot.key in self._share:
             return False
         # The plan may name a replica that has died, or none at all, so keep working until a successor is in the queue.
         if lease.contended or self._is_crowded:
@@ -319,7 +340,9 @@ class Shards:
         self._due_ms[slot] = now_ms + SWEEP_MS
         claim = self._terms.make_claim(self._terms.paths.shard(slot.item.path))
         acquire = self._protocol.acquire(claim, on_done=partial(self._on_acquired, slot))
-        slot.acquire = None if acquire.finished else acquire
+        if not acquire.finished:
+            slot.acquire, acquire.on_queued = acquire, partial(self._on_queued, slot)
+            self._unanswered.add(slot)
 
     def _stop_handler(self, slot: _Slot) -> None:
         if slot.run is not None and not slot.is_stopping:
@@ -344,6 +367,7 @@ class Shards:
         acquire, slot.acquire = slot.acquire, None
         if acquire is not None:
             self._occupied -= 1
+            self._unanswered.discard(slot)
             self._recent_claims.pop(slot, None)
             self._protocol.abandon(acquire)
 

@@ -41,6 +41,7 @@ def test_shards_whose_keys_begin_alike_are_told_apart():
     first, second, third, other = b"prefix111111", b"prefix222222", b"prefix333333", b"others111111"
     data = formats.encode_plan({first: ONE, second: TWO, other: TWO}, [first, second, third, other])
     assert list(map(formats.decode_plan(data).find_owner, [first, second, third, other])) == [ONE, TWO, None, TWO]
+    assert formats.decode_plan(data).select(TWO, [first, second, third, other]) == [second, other]
 
 
 def test_the_largest_plan_and_list_fit():
