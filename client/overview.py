@@ -23,6 +23,15 @@ class Queue:
 
 
 @frozen
+class Throttle:
+    """A rate limit for which calls are waiting: how many of its `limit` units are `used`, and its queue."""
+
+    queue: Queue
+    limit: int
+    used: int
+
+
+@frozen
 class Overview:
     """A summary of the holders and waiters in all namespaces."""
 

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeAlias
 
 from ....core.errors import Malformed
 from ....core.value import value
-from ....core.wire.codec import dumps, loads
+from ....core.wire.codec import INT_MAX, dumps, loads
 
 FORMAT: Final = 1
 
@@ -99,27 +99,60 @@ def digest_list(parts: Iterable[bytes]) -> bytes:
 
 
 @value
+class Failures:
+    """How many of a replica's handlers keep failing, and the one that has done so for longest, if any.
+
+    Attributes:
+        since_ms: when that handler first failed, on the lease clock.
+        error: the class of its latest exception, or "" if it returned unasked.
+        shard: its shard's path, which may be shortened.
+    """
+
+    count: int = 0
+    since_ms: int = 0
+    error: str = ""
+    shard: tuple[str, ...] = ()
+
+
+@value
 class MemberData:
-    """What a replica publishes in the party. The digest lets the planner fetch equal lists only once."""
+    """What a replica publishes in the party. The digest lets the planner fetch equal lists only once.
+
+    `failures` is None if the replica's release does not report them.
+    """
 
     replica: ReplicaId
     phase: Phase
     capacity: int
     list_digest: bytes
     list_parts: int
+    failures: Failures | None = None
 
     def encode(self) -> bytes:
-        return dumps([FORMAT, self.replica, int(self.phase), self.capacity, self.list_digest, self.list_parts])
+        items: list[object] = [FORMAT, self.replica, int(self.phase), self.capacity, self.list_digest, self.list_parts]
+        if (failures := self.failures) is not None:
+            items.append([failures.count, failures.since_ms, failures.error, failures.shard])
+        return dumps(items)
 
 
 def decode_member(data: bytes) -> MemberData:
     """Decode a member's data, or raise Malformed."""
     match _unwrap(data):
-        case [bytes(replica), int(phase), int(capacity), bytes(digest), int(parts), *_] if (
+        case [bytes(replica), int(phase), int(capacity), bytes(digest), int(parts), *rest] if (
             len(replica) == ID_BYTES and 0 <= phase <= Phase.LEAVING and 0 <= parts <= SHARDS_MAX // PART_KEYS
         ):
-            return MemberData(replica, Phase(phase), capacity, digest, parts)
+            return MemberData(replica, Phase(phase), capacity, digest, parts, _decode_failures(rest))
     raise Malformed("this is not the data of a replica")
+
+
+def _decode_failures(items: list[Any]) -> Failures | None:
+    """A report that is damaged must not cost the replica its shards."""
+    match items:
+        case [[int(count), int(since_ms), str(error), list(shard), *_], *_] if (
+            0 <= count <= SHARDS_MAX and 0 <= since_ms <= INT_MAX and all(isinstance(each, str) for each in shard)
+        ):
+            return Failures(count, since_ms, error, tuple(shard))
+    return None
 
 
 # --- the plan ---------------------------------------------------------------------------------------------------------
