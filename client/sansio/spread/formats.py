@@ -73,6 +73,12 @@ class Paths:
         """Return the path of a shard's lease. Every release must use this one, or two could run the same shard."""
         return (*self.root, "shards", *item)
 
+    def includes(self, path: tuple[str, ...]) -> bool:
+        """Return whether replicas claim this path."""
+        depth = len(self.root) + 1
+        is_below = len(path) > depth and path[:depth] in (self.shard(()), (*self.root, "lists"))
+        return is_below or path in (self.members, self.planner)
+
 
 def make_key(item: tuple[str, ...]) -> Key:
     return blake2b(dumps(item), digest_size=KEY_BYTES).digest()

@@ -1,0 +1,211 @@
+"""Finds the spreads, jobs and rate limits, and fetches what `sansio/work/` needs to judge them."""
+
+import math
+import time
+from contextlib import suppress
+from typing import Final, TypeAlias
+
+from ...core import limits
+from ...core.errors import BadRequest, Malformed
+from ...core.wire.commands import Describe, GetRegister, ListRecords, Validate
+from ...core.wire.inspection import Search
+from ...core.wire.results import ClaimInfo, ClaimPage, RecordPage, Register, RegisterInfo, Valid
+from ..errors import NotAllowed, expect
+from ..sansio.spread import formats
+from ..sansio.spread.formats import SHARDS_MAX, Key, MemberData, NewerFormat, Paths
+from ..sansio.work.job_record import decode_record, to_record_path
+from ..sansio.work.jobs import JobStatus, find_unrecorded_start
+from ..sansio.work.reading import LimitStatus, Reading, Work, sort_work
+from ..sansio.work.spreads import SpreadFacts, SpreadJudge, SpreadStatus, parse_members
+from ..sansio.work.states import State
+from ..shared.periods import describe_period
+from ..shared.recipes import cooldown_path
+from .inspector import THROTTLES_MAX, WAITERS_EXAMINED_MAX, Inspector
+from .lease_client import LeaseClient
+
+PAGES_MAX: Final = 2_000
+"""How many pages of registers one reading lists. That is about 250,000 registers, and ten seconds of a node's time."""
+
+RESCAN_S: Final = 600.0
+"""How often the search starts over. A restore, or a change to the key's rights, can reveal older registers."""
+
+WORK_MAX: Final = 1_000
+"""How many jobs and spreads are read. Each takes at least one request in every reading."""
+
+LISTED_MAX: Final = 100 * SHARDS_MAX
+"""How many shards of the replicas' distinct lists one reading holds, which is about 100 MB."""
+
+LEASES_MAX: Final = 3 * SHARDS_MAX
+"""How many leases a search for one spread's shards fetches. Its text can also match other names."""
+
+MARKS_EXAMINED_MAX: Final = 20
+"""How many marks below an overdue job are searched for a period. A job has two or three."""
+
+Location: TypeAlias = tuple[str, tuple[str, ...]]
+
+
+class WorkReader:
+    """Reads the work in one namespace, or in all. Keep it between readings, which then cost less and prove more.
+
+    Its methods may raise the same errors as `Client.leases`, and must not run concurrently.
+    """
+
+    def __init__(self, client: LeaseClient, namespace: str = "") -> None:
+        self._execute = client._execute  # noqa: SLF001 - these queries are not part of the public client
+        self._inspector = Inspector(client)
+        self._namespace = namespace
+        self._registers: dict[Location, None] = {}  # those whose names suggest a job or a spread
+        self._cursor, self._rescan_at, self._has_too_many = 0, 0.0, False
+        self._judges: dict[Location, SpreadJudge] = {}
+        self._lists: dict[bytes, frozenset[Key]] = {}  # by digest
+        self._earlier_lists: dict[bytes, frozenset[Key]] = {}
+        self._listed_count = 0
+        self._gaps: dict[str, None] = {}
+
+    async def read(self, seconds: float = math.inf) -> Reading:
+        """Read all the work, or as much as fits in this time. The next reading continues an unfinished search."""
+        began = time.monotonic()
+        self._begin()
+        if not await self._find_registers(began + seconds / 2):
+            self._gaps["not all registers have been searched"] = None
+        if self._has_too_many:
+            self._gaps[f"only {WORK_MAX} jobs and spreads are read"] = None
+        found: list[Work] = []
+        for count, (namespace, path) in enumerate(known := list(self._registers)):
+            if time.monotonic() > began + seconds:
+                self._gaps[f"only {count} of {len(known)} jobs and spreads were read in time"] = None
+                return Reading(sort_work(found), tuple(self._gaps))
+            try:
+                found += await self._read_register(namespace, path)
+            except NotAllowed:
+                self._gaps["the key may see only a part of some job or spread"] = None
+        throttles, are_all = await self._inspector.throttles(self._namespace)
+        if not are_all:
+            self._gaps[f"too many calls are waiting to examine them all, or for over {THROTTLES_MAX} names"] = None
+        return Reading(sort_work([*found, *map(LimitStatus, throttles)]), tuple(self._gaps))
+
+    async def read_name(self, path: tuple[str, ...]) -> Reading:
+        """Read the work with this name, without a search. The reader must have a namespace."""
+        self._begin()
+        found: list[Work] = []
+        for register in (to_record_path(path), Paths(path).plan) if path else ():
+            with suppress(BadRequest, NotAllowed):  # the path may be too long, or the key may see only the name itself
+                found += await self._read_register(self._namespace, register)
+        if path and not found and (await self._inspector.marks_on(self._namespace, path)).waiting:
+            text = _to_search_text(path)  # a description omits the calls that wait for a rate limit
+            query = Search("claims", "claim", namespace=self._namespace, text=text, state="waiting", mode="count")
+            claims = (await self._inspector.search(query, WAITERS_EXAMINED_MAX)).rows
+            if throttle := await self._inspector.find_throttle(self._namespace, path, claims):
+                found.append(LimitStatus(throttle))
+        return Reading(tuple(found), tuple(self._gaps))
+
+    def _begin(self) -> None:
+        self._gaps, self._earlier_lists, self._lists, self._listed_count = {}, self._lists, {}, 0
+
+    async def _find_registers(self, deadline: float) -> bool:
+        """Return whether the search is complete. Registers are listed as they were created, so it never goes back."""
+        if time.monotonic() >= self._rescan_at:
+            self._cursor, self._rescan_at, self._has_too_many = 0, math.inf, False
+        for _ in range(PAGES_MAX):
+            query = ListRecords("registers", self._namespace, self._cursor, limits.LIST_PAGE_MAX)
+            page = expect(await self._execute(query), RecordPage)
+            for record in page.records:
+                self._consider(expect(record, RegisterInfo))
+            self._cursor = page.cursor or self._cursor
+            if not page.cursor:
+                self._rescan_at = min(self._rescan_at, time.monotonic() + RESCAN_S)
+                return True
+            if time.monotonic() > deadline:
+                break
+        return False
+
+    def _consider(self, register: RegisterInfo) -> None:
+        self._cursor, path = register.number, register.path
+        is_record = len(path) > 1 and path == to_record_path(path[:-1])
+        if is_record or (len(path) > 2 and path == Paths(path[:-2]).plan):
+            if len(self._registers) < WORK_MAX:
+                self._registers[register.namespace, path] = None
+            self._has_too_many |= (register.namespace, path) not in self._registers
+
+    async def _read_register(self, namespace: str, path: tuple[str, ...]) -> list[Work]:
+        register = await self._get(namespace, path)
+        if not register.version:
+            self._registers.pop((namespace, path), None)
+            self._judges.pop((namespace, path[:-2]), None)
+        try:
+            if path == to_record_path(path[:-1]):
+                return [await self._read_job(namespace, path[:-1], register)]
+            return [await self._read_spread(namespace, Paths(path[:-2]), register)] if register.data else []
+        except NewerFormat:
+            self._gaps["a spread has a newer release of lessor than this one"] = None
+        except Malformed:  # an application's own register, or a damaged one
+            pass
+        return []
+
+    async def _read_job(self, namespace: str, path: tuple[str, ...], register: Register) -> JobStatus:
+        record = decode_record(register.data)
+        if record.running is not None and not isinstance(await self._execute(Validate(record.running.token)), Valid):
+            latest = decode_record((await self._get(namespace, to_record_path(path))).data)  # it may have just ended
+            record = latest.abandon() if latest.running == record.running else latest
+        status = JobStatus(namespace, path, record, time.time_ns() // 1_000_000)
+        if status.state != State.OVERDUE or record.running is not None:
+            return status
+        below = await self._inspector.marks_below(namespace, path, MARKS_EXAMINED_MAX)
+        marks = [mark for mark in below.marks if mark.path[:-1] == path and describe_period(mark.path)]
+        with suppress(BadRequest, NotAllowed):
+            marks += (await self._inspector.marks_on(namespace, cooldown_path(path))).marks
+        return JobStatus(namespace, path, record, status.now_ms, find_unrecorded_start(record, marks))
+
+    async def _read_spread(self, namespace: str, paths: Paths, register: Register) -> SpreadStatus:
+        plan = formats.decode_plan(register.data)
+        page = await self._describe(namespace, paths.members)
+        if page.cursor:
+            self._gaps["a spread has too many replicas to read"] = None
+        members, lists = parse_members(page.claims, paths), {}
+        for member in members:
+            if (keys := await self._read_list(namespace, paths, member.data)) is not None:
+                lists[member.data.list_digest] = keys
+        claims = await self._read_shards(namespace, paths)
+        facts = SpreadFacts(namespace, paths, plan, members, lists, claims, self._inspector.clock_ms)
+        return self._judges.setdefault((namespace, paths.root), SpreadJudge()).judge(facts)
+
+    async def _read_list(self, namespace: str, paths: Paths, member: MemberData) -> frozenset[Key] | None:
+        """Return a member's list, or None if it is in the middle of a change."""
+        if (keys := self._lists.get(member.list_digest)) is not None:
+            return keys
+        if self._listed_count >= LISTED_MAX:
+            self._gaps[f"the replicas' lists have more than {LISTED_MAX} shards together"] = None
+            return None
+        if (keys := self._earlier_lists.get(member.list_digest)) is None:
+            parts = []
+            for part in range(member.list_parts):
+                page = await self._describe(namespace, path := paths.list_part(member.replica, part))
+                parts += [info.data for info in page.claims if info.token and info.path == path]
+            if formats.digest_list(parts) != member.list_digest:
+                return None
+            keys = frozenset(formats.decode_list(parts))
+        self._lists[member.list_digest] = keys
+        self._listed_count += len(keys)
+        return keys
+
+    async def _read_shards(self, namespace: str, paths: Paths) -> list[ClaimInfo] | None:
+        """A description has only one page. A search has more, but makes the leader examine every claim."""
+        page = await self._describe(namespace, paths.shard(()))
+        if not page.cursor:
+            return list(page.claims)
+        query = Search("claims", "claim", namespace=namespace, text=_to_search_text(paths.shard(("",))), state="held")
+        if (matches := await self._inspector.search(query, LEASES_MAX)).last is None:
+            return matches.rows
+        self._gaps["a spread's shards are among too many similar names to read"] = None
+        return None
+
+    async def _get(self, namespace: str, path: tuple[str, ...]) -> Register:
+        return expect(await self._execute(GetRegister(namespace, path)), Register)
+
+    async def _describe(self, namespace: str, path: tuple[str, ...]) -> ClaimPage:
+        return expect(await self._execute(Describe(namespace, path)), ClaimPage)
+
+
+def _to_search_text(path: tuple[str, ...]) -> str:
+    """Return as much of a path as a search accepts."""
+    return "/".join(path).encode()[-limits.NAME_BYTES_MAX :].decode(errors="ignore")
