@@ -147,6 +147,8 @@ class SpreadRunner(SpreadHost):
 
     def _on_handler_done(self, run: Run, task: "asyncio.Task[Problem | None]") -> None:
         del self._handlers[run]
+        if not task.cancelled() and (error := task.exception()) is not None:  # one that is not an `Exception`
+            self._note_end(run, error)
         self._end_handler(run, None if task.cancelled() or task.exception() else task.result())
 
     # --- other tasks -------------------------------------------------------------------------------------------------

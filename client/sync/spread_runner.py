@@ -123,6 +123,7 @@ class SpreadRunner(SpreadHost):
             start_thread(call, f"shard {format_name(run.item.path)}")
         except (RuntimeError, MemoryError) as error:
             text = f"the handler cannot start: {error!r}; set a `capacity`, or use lessor.aio.spread; still trying"
+            self._note_end(run, error)
             self._end_handler(run, ("start", text))
 
     def _run_shard(self, run: Run, shard: Shard) -> None:

@@ -45,6 +45,14 @@ class Run:
     lease: LeaseRecord
 
 
+@value
+class Failure:
+    """How a handler has failed. It never has the exception's message, which may contain a password."""
+
+    error: str  # the exception's class, or "" if the handler returned
+    is_outage: bool = False  # a lock service was unavailable, though perhaps not the spread's own
+
+
 class Host(typing.Protocol):
     """The replica calls these methods in the client's engine, so they must not block, raise or call it back."""
 

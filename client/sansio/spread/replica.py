@@ -14,8 +14,9 @@ from ..extensions.standing_claim import StandingClaim
 from ..protocol import Protocol
 from ..records import LeaseRecord
 from . import formats
+from .failing import FailingHandlers
 from .formats import NO_PLAN, Key, MemberData, NewerFormat, Phase
-from .host import Host, Item, Run, Terms
+from .host import Failure, Host, Item, Run, Terms
 from .planner import Planner
 from .problems import Problem, Problems
 from .shards import Shards
@@ -39,7 +40,8 @@ class Replica:
         self._host = host
         self._alarm = Alarm(protocol, self._step)
         self._problems = Problems(protocol, host.warn)
-        self._shards = Shards(protocol, terms, host, self._problems, on_empty=self._alarm.set)
+        self._failing = FailingHandlers(protocol, terms.paths, warn=host.warn, on_change=self._alarm.set)
+        self._shards = Shards(protocol, terms, host, self._problems, self._failing, on_empty=self._alarm.set)
         self._planner = Planner(protocol, terms, host, self._problems, on_error=self._on_error)
         self._membership = self._make_claim(terms.paths.members, Mode.READ)
         self._member_lease: LeaseRecord | None = None  # the latest that has been granted
@@ -84,8 +86,8 @@ class Replica:
     def on_members_changed(self) -> None:
         self._planner.plan_soon()
 
-    def on_handler_ended(self, run: Run, problem: Problem | None = None) -> None:
-        self._shards.on_handler_ended(run, problem)
+    def on_handler_ended(self, run: Run, problem: Problem | None = None, failure: Failure | None = None) -> None:
+        self._shards.on_handler_ended(run, problem, failure)
 
     # --- membership --------------------------------------------------------------------------------------------------
 
@@ -106,7 +108,9 @@ class Replica:
             phase = Phase.NEW if self._ready_at_ms is None or now_ms < self._ready_at_ms else Phase.READY
         digest, _ = self._planner.own_list
         self._membership.set_data(
-            MemberData(terms.replica, phase, terms.capacity, digest, len(self._list_parts)).encode()
+            MemberData(
+                terms.replica, phase, terms.capacity, digest, len(self._list_parts), self._failing.report
+            ).encode()
         )
 
     def _on_membership_change(self, lease: LeaseRecord) -> None:

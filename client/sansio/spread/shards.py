@@ -23,8 +23,9 @@ from ..extensions.alarm import Alarm
 from ..extensions.standing_claim import RELEASE_TIMEOUT_MS
 from ..protocol import Protocol
 from ..records import Acquire, AcquireResult, LeaseRecord
+from .failing import FailingHandlers
 from .formats import NO_PLAN, Key, Plan
-from .host import Host, Item, Run, Terms
+from .host import Failure, Host, Item, Run, Terms
 from .problems import REPEAT_MS, Problem, Problems
 
 CLAIMS_AT_ONCE: Final = 64
@@ -78,12 +79,20 @@ class Shards:
     """Follows the plan. Events only mark a shard for review, and `_step` acts on it in the next tick."""
 
     def __init__(
-        self, protocol: Protocol, terms: Terms, host: Host, problems: Problems, *, on_empty: Callable[[], None]
+        self,
+        protocol: Protocol,
+        terms: Terms,
+        host: Host,
+        problems: Problems,
+        failing: FailingHandlers,
+        *,
+        on_empty: Callable[[], None],
     ) -> None:
         self._protocol = protocol
         self._terms = terms
         self._host = host
         self._problems = problems
+        self._failing = failing
         self._on_empty = on_empty
         self._alarm = Alarm(protocol, self._step)
         self._items: Mapping[Key, Item] = {}
@@ -124,13 +133,14 @@ class Shards:
         self._is_leaving, self._is_closing = True, self._is_closing or at_once
         self._review_all()
 
-    def on_handler_ended(self, run: Run, problem: Problem | None) -> None:
+    def on_handler_ended(self, run: Run, problem: Problem | None, failure: Failure | None) -> None:
         """Note that a handler has ended or could not start, and report the problem if there is one."""
         slot, now_ms = self._slots[run.key], self._protocol.now_ms
         assert slot.run is run
         self._problems.discard(("stop", "overlap"), slot.item.path)
         if problem is not None:
             self._problems.add(*problem, slot.item.path)
+        self._failing.on_end(run, None if slot.is_stopping else failure)
         if not slot.is_stopping:
             if now_ms - slot.since_ms > RETRY_MS_MAX:
                 slot.retry_ms = RETRY_MS_MIN
@@ -290,6 +300,7 @@ class Shards:
         elif lease.state is LeaseState.HELD:
             slot.item = self._items[slot.key]
             slot.run, slot.since_ms = Run(slot.key, slot.item, lease), now_ms
+            self._failing.on_start(slot.key)
             self._host.start_handler(slot.run)
 
     def _must_give_up(self, slot: _Slot, lease: LeaseRecord) -> bool:
@@ -360,6 +371,7 @@ class Shards:
 
     def _forget(self, slot: _Slot) -> None:
         del self._slots[slot.key]
+        self._failing.forget(slot.key)
         self._problems.discard(CLAIM_PROBLEMS, slot.item.path)
         self._withdraw(slot)
 

@@ -15,7 +15,7 @@ from ...errors import ClientClosed, LeaseLost, LessorError, LockMisused, NotHeld
 from ...runtime import green
 from ...sansio.records import LeaseRecord
 from ...sansio.spread.formats import Key
-from ...sansio.spread.host import Item, Run, Terms
+from ...sansio.spread.host import Failure, Item, Run, Terms
 from ...sansio.spread.problems import Problem
 from ...sansio.spread.replica import Replica
 from ...states import LeaseState
@@ -95,6 +95,7 @@ class SpreadHost:
         self._cleanup_failures = FailureLog(self._label, "the database cleanup")
         self._replica = Replica(self._protocol, terms, self)
         self._shards: dict[Run, BaseShard] = {}  # those whose handlers have not ended
+        self._failures: dict[Run, Failure] = {}  # until the replica is told that these runs have ended
         self._has_left = False
         self._error: BaseException | None = None
         self._list: ShardList | None = None
@@ -228,9 +229,16 @@ class SpreadHost:
         log.info("spread %s: starting shard %s with token %d", self._label, format_name(run.item.path), run.lease.token)
         return True
 
+    def _note_end(self, run: Run, error: BaseException | None) -> bool:
+        """Return whether the shard is still active, in which case this end of its handler is a failure."""
+        if is_active := self._shards[run].active:
+            name = "" if error is None else type(error).__name__
+            self._failures[run] = Failure(name, is_outage=isinstance(error, Unavailable))
+        return is_active
+
     def _log_end(self, run: Run, error: BaseException | None) -> Problem | None:
         """Log how a handler has ended, or return the problem if it is one that all shards tend to have at once."""
-        name, is_active = format_name(run.item.path), self._shards[run].active
+        name, is_active = format_name(run.item.path), self._note_end(run, error)
         if error is None and is_active:
             return "return", "the handler returned while `shard.active` was true, and will be restarted"
         if error is None or (isinstance(error, ClientClosed) and not is_active):
@@ -244,7 +252,7 @@ class SpreadHost:
 
     def _end_handler(self, run: Run, problem: Problem | None) -> None:
         del self._shards[run]
-        self._tell(partial(self._replica.on_handler_ended, run, problem))
+        self._tell(partial(self._replica.on_handler_ended, run, problem, self._failures.pop(run, None)))
 
 
 def start_thread(target: Callable[[], object], name: str) -> None:

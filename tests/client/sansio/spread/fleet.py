@@ -3,7 +3,7 @@
 from collections import Counter
 
 from lessor.client.sansio.spread.formats import SHARDS_MAX, Paths
-from lessor.client.sansio.spread.host import Terms
+from lessor.client.sansio.spread.host import Failure, Terms
 from lessor.client.sansio.spread.replica import Replica
 from lessor.client.shared.spread.shard_list import REFRESH_S
 from lessor.client.shared.spread.spread_options import parse_items
@@ -23,6 +23,7 @@ class Process:
         self.is_cut_off = False
         self.runs = {}  # whether each has been told to stop
         self.warnings, self.start_failure = [], ""
+        self.stop_failure, self.broken = None, {}
         self.is_planner = self.has_left = False
         self.error = None
         number = self.client.number
@@ -70,10 +71,15 @@ class Process:
 
         self.fleet.at(self.fleet.now + delay_ms, lambda: poll(None))
 
-    def end_handler(self, run):
+    def end_handler(self, run, failure=None):
         if run in self.runs:
             self._forget(run)
-            self.replica.on_handler_ended(run)
+            self.replica.on_handler_ended(run, None, failure)
+
+    def keep_failing(self, name, failure):
+        """End this shard's handler now, and as soon as it is started again."""
+        self.broken[name] = failure
+        self.do(self.end_handler, next(run for run in self.runs if run.item.name == name), failure)
 
     def _forget(self, run):
         del self.runs[run]
@@ -84,7 +90,7 @@ class Process:
 
     def start_handler(self, run):
         if self.start_failure:
-            self.later(0, self.replica.on_handler_ended, run, ("start", self.start_failure))
+            self.later(0, self.replica.on_handler_ended, run, ("start", self.start_failure), Failure("RuntimeError"))
             return
         fleet, name = self.fleet, run.item.name
         assert self.client.holds(run.lease)
@@ -93,13 +99,15 @@ class Process:
         self.runs[run] = False
         assert len(self.runs) <= self.terms.capacity
         fleet.starts.append(name)
+        if name in self.broken:
+            self.later(0, self.end_handler, run, self.broken[name])
         fleet.idle_ms = max(fleet.idle_ms, fleet.now - fleet.stopped_at.pop(name, fleet.now))
 
     def stop_handler(self, run):
         if run in self.runs:
             self.runs[run] = True
             if self.stop_ms is not None:
-                self.later(self.stop_ms, self.end_handler, run)
+                self.later(self.stop_ms, self.end_handler, run, self.stop_failure)
 
     def watch_members(self, *, is_wanted):
         self.is_planner = is_wanted

@@ -3,7 +3,7 @@
 import pytest
 
 from lessor.client.sansio.spread import formats
-from lessor.client.sansio.spread.formats import MemberData, NewerFormat, Paths, Phase
+from lessor.client.sansio.spread.formats import Failures, MemberData, NewerFormat, Paths, Phase
 from lessor.core import limits
 from lessor.core.errors import Malformed
 from lessor.core.wire.codec import dumps
@@ -20,6 +20,34 @@ def test_the_paths_and_the_first_format_never_change():
     assert formats.digest_list(formats.encode_list([key])).hex() == "c50ebbe579405f4dbfb2a72409301346"
     assert formats.encode_plan({key: ONE}, [key]) == dumps([1, [[ONE, key[:6], b""]]])
     assert MemberData(ONE, Phase.LEAVING, 5, b"digest", 1).encode() == dumps([1, ONE, 2, 5, b"digest", 1])
+
+
+def test_the_encoding_of_a_report_never_changes():
+    member = MemberData(ONE, Phase.READY, 5, b"d", 1, Failures(2, 1000, "OSError", ("a", "7")))
+    assert member.encode().hex() == "870146313131313131010541640184021903e8674f534572726f728261616137"
+    assert formats.decode_member(member.encode()) == member
+    assert MemberData(ONE, Phase.READY, 5, b"d", 1, Failures()).encode() == dumps(
+        [1, ONE, 1, 5, b"d", 1, [0, 0, "", []]]
+    )
+    longer = dumps([1, ONE, 1, 5, b"d", 1, [2, 1000, "OSError", ["a", "7"], "more"], "more"])
+    assert formats.decode_member(longer) == member
+
+
+@pytest.mark.parametrize(
+    "report",
+    [
+        None,
+        [],
+        [1, 1, "E"],
+        [-1, 1, "E", []],
+        [10_001, 1, "E", []],
+        [1, -1, "E", []],
+        [1, 1, b"E", []],
+        [1, 1, "E", [1]],
+    ],
+)
+def test_a_damaged_report_is_ignored(report):
+    assert formats.decode_member(dumps([1, ONE, 1, 5, b"d", 1, report])) == MemberData(ONE, Phase.READY, 5, b"d", 1)
 
 
 def test_readers_ignore_added_items_and_recognize_a_newer_format():

@@ -14,6 +14,7 @@ import pytest
 
 import lessor
 from lessor import BadRequest, ClientClosed, LockMisused
+from lessor.client.sansio.spread.formats import Failures, decode_member
 from lessor.client.sync import spread_runner
 from lessor.transport.security.keys import make_key
 
@@ -224,6 +225,36 @@ def test_the_end_of_a_loop_cancels_a_handler_only_once(node, client):
 
 
 @pytest.mark.slow
+@pytest.mark.slow
+def test_a_failing_handler_is_published_until_it_recovers(start, client, api, monkeypatch, caplog):
+    for name in ("shards.RETRY_MS_MAX", "shards.SWEEP_MS", "failing.REPORT_MS"):
+        monkeypatch.setattr(f"lessor.client.sansio.spread.{name}", 10)
+    monkeypatch.setattr("lessor.client.sansio.spread.failing.RECOVERY_MS", HOUR * 1000)
+    enter, is_reported, is_cured = Replica._enter, threading.Event(), threading.Event()
+
+    def enter_if_cured(replica, shard):
+        if not is_cured.is_set():
+            if is_reported.is_set():  # a run's time to recover is fixed at its start, so this one still fails
+                monkeypatch.setattr("lessor.client.sansio.spread.failing.RECOVERY_MS", 10)
+                is_cured.set()
+            raise ConnectionRefusedError("password")
+        enter(replica, shard)
+
+    def read_members():
+        return [lease.data for lease in client.leases() if lease.path == ("feeds", "members")]
+
+    monkeypatch.setattr(Replica, "_enter", enter_if_cured)
+    start(api, [("news", 7)])
+    until(lambda: any(decode_member(data).failures.count for data in read_members()), "the report")
+    (data,) = read_members()
+    report = decode_member(data).failures
+    assert (report.count, report.error, report.shard) == (1, "ConnectionRefusedError", ("news", "7"))
+    assert b"password" not in data
+    is_reported.set()
+    until(lambda: decode_member(*read_members()).failures == Failures(), "the report to clear")
+    until(lambda: "no handler is failing any more" in caplog.text, "the warning")
+
+
 def test_a_handler_that_raises_exits_or_returns_is_logged_and_restarted(client, monkeypatch, caplog):
     monkeypatch.setattr("lessor.client.sansio.spread.shards.RETRY_MS_MAX", 1)
     done, tokens, endings = threading.Event(), [], [ValueError("bad feed"), SystemExit(1), None]
