@@ -1,5 +1,6 @@
 """The planner's role: whichever replica holds its lock reads the members and their lists, and writes the plan."""
 
+from collections import deque
 from collections.abc import Callable, Generator
 from dataclasses import replace
 from functools import partial
@@ -255,14 +256,16 @@ class Planner:
 def _find_replacements(members: list[ClaimInfo]) -> set[int]:
     """Return the claims of the members that follow a crash, given all members in the order in which they joined.
 
-    Each crash explains only one. If many replicas are replaced at once, the survivors would otherwise get all orphans.
+    Each crash explains only the first to join after it, which may have crashed too. If many replicas are replaced at
+    once, the survivors would otherwise get all orphans.
     """
-    crashes_ms = [info.unresponsive_since_ms for info in members if info.unresponsive_since_ms]
-    if not crashes_ms:
-        return set()
-    first_ms = min(crashes_ms)
-    later = [info.claim for info in members if not info.unresponsive_since_ms and info.since_ms >= first_ms]
-    return set(later[-len(crashes_ms) :])
+    crashes_ms = deque(sorted([info.unresponsive_since_ms for info in members if info.unresponsive_since_ms]))
+    found = set()
+    for info in members:
+        if crashes_ms and info.since_ms >= crashes_ms[0] != info.unresponsive_since_ms:
+            crashes_ms.popleft()
+            found.add(info.claim)
+    return found
 
 
 def _request(request: PreparedRequest[T]) -> Steps[T]:

@@ -199,4 +199,21 @@ def test_a_crash_holds_back_only_one_of_the_replicas_that_join():
     fleet.run(100)
     joiners = fleet.start(3)
     fleet.run(TTL_MS // 3)
-    assert (any(each.runs for each in joiners[:2]), joiners[2].runs) == (True, {})
+    assert (joiners[0].runs, any(each.runs for each in joiners[1:])) == ({}, True)
+
+
+def test_replicas_that_join_during_a_crash_loop_are_not_taken_for_the_one_that_crashes():
+    fleet = Fleet()
+    victim = fleet.start(3)[2]
+    for _ in range(5):
+        victim.crash()
+        fleet.run(500)
+        victim = fleet.add()
+        fleet.run(1_000)
+        fleet.add()
+        fleet.run(7_000)
+        assert not [
+            claim
+            for claim in fleet.claims()
+            if claim.holder == victim.terms.holder and "shards" in claim.resources[0].path
+        ]
