@@ -333,7 +333,10 @@ class Shards:
         show = format_command("show", acquire.operation.resources[0].path, namespace=self._terms.namespace)
         text = f"still waiting for the lease; its holder may not have stopped, or may have crashed; see `{show}`"
         # A crashed replica's leases can outlast its membership by a third of their TTL.
-        self._warn_if_late(slot, due_ms, max(PATIENCE_MS, self._terms.ttl_ms // 2), "wait", text)
+        patience_ms = max(PATIENCE_MS, self._terms.ttl_ms // 2)
+        self._warn_if_late(slot, due_ms, patience_ms, "wait", text)
+        if self._protocol.now_ms >= slot.since_ms + patience_ms:
+            self._failing.forget(slot.key)  # no run could clear the report
 
     def _warn_if_late(self, slot: _Slot, due_ms: int, patience_ms: int, kind: str, text: str) -> None:
         now_ms, due_ms = self._protocol.now_ms, max(due_ms, slot.since_ms + patience_ms)

@@ -11,6 +11,7 @@ from lessor.client.sansio.spread.host import Failure
 
 from ....support.calls import count_calls
 from .fleet import PATHS, SETTLE_MS, TTL_MS, Fleet
+from .test_replica import hold
 
 RAISED = Failure("ValueError")
 RECOVERED = "no handler is failing any more"
@@ -174,3 +175,14 @@ def test_a_failure_costs_the_same_however_many_shards_are_failing():
         return count_calls(lambda: process.do(process.end_handler, run, RAISED))
 
     assert measure(100) <= measure(5) + 10
+
+
+def test_a_shard_whose_lease_has_gone_to_another_client_is_no_longer_failing(fleet):
+    (process,) = fleet.start(1, ["a"])
+    process.keep_failing("a", RAISED)
+    fleet.run(20_000)
+    process.is_cut_off = True
+    hold(fleet, PATHS.shard(("a",)))
+    process.is_cut_off = False
+    fleet.run(2 * TTL_MS)
+    assert read_reports(fleet) == [Failures()]
