@@ -4,9 +4,11 @@ import argparse
 import os
 import shlex
 import shutil
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+from ....client.sync.lease import Lease
 from ....core import limits
 from ....core.wire.resources import Resource
 from ....platforms.posix import require_posix
@@ -15,8 +17,9 @@ from ...names import PATH_HELP, add_name_argument, parse_name
 from ...options import duration
 from ...output import format_duration, print_error
 from ...parser import Commands, Parser
-from .claim import acquire_and_run, add_claim_options, resolve_resources
+from .claim import LeaseCallback, acquire_and_run, add_claim_options, resolve_resources
 from .schedule import resolve_schedule
+from .signals import SignalReceiver
 from .supervisor import run_under_lease
 
 SUMMARY = "Acquire a lease on NAME, run a command while holding it, and release it when the command exits."
@@ -49,6 +52,10 @@ That takes at most 5s, or a tenth of TIME if that is less, and does not count to
 A skipped run exits with the code set by -E. With -q it prints nothing, provided that the reason is a run of the same
 job. --timeout defaults to 0; if set, it only waits for an earlier run that is still in progress. Each start is recorded
 as a mark. `lessor show NAME` prints the command that clears it, to run the job again early.
+
+With --overdue-after, each run records its holder, start, duration and outcome in a register below NAME. Only exit code
+0 is a success. If recording fails, it prints a warning, and delays the run by at most 2s at each end. It needs a single
+NAME that is held exclusively, and a TIME longer than --every and --min-hold.
 
 Multiple NAMEs are acquired atomically, which prevents deadlocks. Nested `lessor lock` commands can deadlock.
 
@@ -138,6 +145,15 @@ def register(commands: "Commands[Parser]") -> None:
         help="the minimum time between two starts of the command on any host, at most "
         f"{limits.MARK_MS_MAX // MS_PER_DAY} days; a run that comes sooner is skipped",
     )
+    # No variable sets this: a nested command would inherit it, and leave the record of a job that does not exist.
+    parser.option(
+        "--overdue-after",
+        metavar="TIME",
+        parse=duration,
+        env_var="",
+        default_text="none",
+        help="record each run, and have the job reported as overdue after this long without a success",
+    )
     parser.option(
         "--grace",
         metavar="TIME",
@@ -166,12 +182,18 @@ def run(options: argparse.Namespace) -> int:
     else:
         resolve_resources(options)
     resolve_schedule(options)
-    error_code = _check_command(options.command_line[0])
-    return error_code or acquire_and_run(
-        options,
-        lambda lease, signals: run_under_lease(lease, options, signals, options.unused_marks.keep),
-        for_children=True,
-    )
+    if options.overdue_after is not None:
+        from .recording import check_overdue_after, run_and_record  # imported lazily to keep startup fast
+
+        check_overdue_after(options)
+        callback: LeaseCallback = partial(run_and_record, options)
+    else:
+        callback = partial(_run_unrecorded, options)
+    return _check_command(options.command_line[0]) or acquire_and_run(options, callback, for_children=True)
+
+
+def _run_unrecorded(options: argparse.Namespace, lease: Lease, signals: SignalReceiver) -> int:
+    return run_under_lease(lease, options, signals, options.unused_marks.keep)
 
 
 def _resolve_pool(options: argparse.Namespace) -> None:
@@ -181,6 +203,7 @@ def _resolve_pool(options: argparse.Namespace) -> None:
         ("--limit", options.limit, "a pool consists of locks, not semaphores"),
         ("--every", options.every is not None, "a scheduled job needs a fixed name"),
         ("--min-hold", options.min_hold, "a scheduled job needs a fixed name"),
+        ("--overdue-after", options.overdue_after is not None, "a scheduled job needs a fixed name"),
     ):
         if is_set:
             options.parser.error(f"--any cannot be used with {flag}, because {reason}")

@@ -4,7 +4,8 @@
 - Leaders: `election.py`, and `stable_leadership.py` for a block that must notice a change of leader.
 - Membership: `party.py`, `group.py`, and `announcement.py` for a member that joins again after an outage.
 - Waiting for others: `barrier.py` and `gate.py`.
-- Jobs: `singleton.py`, whose runs `markers.py` records, and `workers.py`.
+- Jobs: `singleton.py` and `workers.py`. `markers.py` marks the start of a singleton's run, and `job_recorder.py` stores
+  its outcome, which `recorded_call.py` derives from the function's.
 - Their helpers: `watching.py` waits for events, `observation.py` iterates over changes, and `monitor.py` runs a task
   beside a block.
 """

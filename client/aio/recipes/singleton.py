@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Any, Final, Literal, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, TypeVar
 
 from ....core import limits
 from ....core.endpoints import DEFAULT_ENDPOINTS
@@ -18,7 +18,7 @@ from ....core.text import format_name
 from ....core.wire.resources import Resource
 from ....core.wire.validation import check_path
 from ...durations import Duration, to_milliseconds
-from ...errors import AcquireTimeout, BadRequest, LessorError, LockMisused, is_caused_by_nesting
+from ...errors import AcquireTimeout, BadRequest, LeaseLost, LessorError, LockMisused, is_caused_by_nesting
 from ...resources import Name
 from ...sansio.causes import NESTING_RULE
 from ...shared.acquire_options import NO_NAME, parse_acquire_options
@@ -33,6 +33,9 @@ from ..denials import look_up_relative
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .markers import Start, check_min_hold, choose_period, mark_start, read_wall_ms, wait_for_marker
+
+if TYPE_CHECKING:
+    from .recorded_call import RecordedCall
 
 log = logging.getLogger("lessor.client.lock")
 
@@ -77,6 +80,7 @@ def singleton(
     timeout: Duration | None = 0,
     every: Duration | None = None,
     min_hold: Duration = 0,
+    overdue_after: Duration | None = None,
     ttl: Duration = 30.0,
     on_lost: OnLost | None = None,
     max_hold: Duration | None = None,
@@ -106,6 +110,10 @@ def singleton(
         min_hold: the minimum time between two starts, even if the job finishes or dies sooner. Choose a value greater
             than the clock skew between hosts and less than the interval between runs. It suits a job that requests
             trigger. If `every` is given too, a run starts only if both allow it.
+        overdue_after: the longest acceptable time between two successes, after which the job is reported as overdue.
+            Each run then records its holder, start, duration and outcome in a register below the name. If that fails,
+            it logs a warning, and delays the run by at most two seconds at each end. The name must be fixed, and the
+            value longer than `every` and `min_hold`.
         ttl: the TTL of the lease, which is renewed while the function runs.
         on_lost: see `Client.acquire`. If the lease is lost, the call also raises LeaseLost when it ends.
         max_hold: the maximum total time to hold the lease, so that a run that hangs does not block all later ones.
@@ -126,6 +134,7 @@ def singleton(
         _parse_schedule(min_hold, every)
     else:
         _plan(name, min_hold, every)
+    overdue_after_ms = 0 if overdue_after is None else _parse_overdue_after(overdue_after, name, min_hold, every)
     parse_acquire_options(
         NO_NAME,
         ttl,
@@ -138,7 +147,17 @@ def singleton(
         allow_async=True,
     )
     job = _Job(
-        ClientRef(LeaseClient, client), timeout, min_hold, ttl, on_lost, max_hold, keeper, progress_timeout, data, every
+        ClientRef(LeaseClient, client),
+        timeout,
+        min_hold,
+        ttl,
+        on_lost,
+        max_hold,
+        keeper,
+        progress_timeout,
+        data,
+        every,
+        overdue_after_ms,
     )
 
     def decorate(
@@ -173,6 +192,7 @@ class _Job:
     progress_timeout: Duration | None = None
     data: bytes = b""
     every: Duration | None = None
+    overdue_after_ms: int = 0
 
     async def run(self, name: Name, function: Callable[[], Awaitable[R]]) -> R | Skipped:
         if self.client.client is not None:
@@ -202,6 +222,7 @@ class _Job:
         deadline: Deadline,
     ) -> R | Skipped:
         path, started = subpath(name), False
+        recording: RecordedCall[R] | None = None
         while True:
             lock = client.lock(
                 path,
@@ -221,17 +242,27 @@ class _Job:
                     try:
                         start = await mark_start(client, [path], min_hold_ms, period, marks)
                         if start is Start.ALLOWED:
-                            lease.check()  # setting the marker may have waited out an outage
+                            if self.overdue_after_ms:
+                                recording = self._make_recording(client, lease)
+                                await recording.begin()
+                            lease.check()  # setting the marker or recording the start may have waited out an outage
                             started = True  # no other call follows, in which a signal handler could raise
-                            return await function()
+                            result = await function()
+                            return result if recording is None else await recording.succeed(function, result)
                     except BaseException as error:
                         if not started:
                             marks.withdraw()  # ahead of the release, or the next holder would be skipped
                         elif period is not None and isinstance(error, Exception):
                             log.warning(_NO_RETRY, format_name(path))  # a task queue reports its retry as a success
+                        if recording is not None:
+                            await recording.fail(error, started=started)
                         raise
                     finally:
                         _job_lease.reset(previous)
+            except LeaseLost:
+                if recording is None or not recording.has_ended_in_time:
+                    raise
+                return recording.repeat_outcome()
             except AcquireTimeout as error:
                 if started or error.indefinite:  # if the service is unreachable, the job might not be running elsewhere
                     raise
@@ -246,6 +277,11 @@ class _Job:
                 return await _skip(client, name, cooldown, "within min_hold of the run by {holder!r} at {since}")
             # Waiting under the lock would use up `max_hold`, and deadlock with a waiter for the path above both leases.
             await wait_for_marker(client, cooldown, deadline)
+
+    def _make_recording(self, client: LeaseClient, lease: Lease) -> RecordedCall[Any]:
+        from .recorded_call import RecordedCall  # noqa: PLC0415 - a plain lock does not need it
+
+        return RecordedCall(client, lease, self.overdue_after_ms)
 
     async def _skip_blocked(self, client: LeaseClient, path: tuple[str, ...], error: AcquireTimeout) -> Skipped:
         """Skip a call that did not get the lock. If a parent or a child is the cause, no host is running the job."""
@@ -277,6 +313,32 @@ def _parse_schedule(min_hold: Duration, every: Duration | None) -> tuple[int, Pe
     if every is None:
         return min_hold_ms, None
     return min_hold_ms, find_period(to_milliseconds(every, "every", PERIOD_MS_MIN, PERIOD_MS_MAX), read_wall_ms())
+
+
+def _parse_overdue_after(
+    overdue_after: Duration, name: Name | Callable[..., Name], min_hold: Duration, every: Duration | None
+) -> int:
+    """Return the option in milliseconds, or raise BadRequest if this job cannot have it."""
+    from ...sansio.work.job_record import TIME_MS_MAX, to_record_path  # noqa: PLC0415 - a plain lock does not need it
+
+    overdue_after_ms = to_milliseconds(overdue_after, "overdue_after", limits.TTL_MS_MIN, TIME_MS_MAX)
+    if callable(name):
+        raise BadRequest(
+            "overdue_after cannot be used with a computed name, because each name would leave a record that never "
+            "expires; give the job a fixed name"
+        )
+    try:
+        check_path(to_record_path(subpath(name)))
+    except BadRequest as error:
+        message = f"overdue_after keeps a record below the name, which does not fit ({error}); use a shorter name"
+        raise BadRequest(message) from None
+    for option, interval in (("every", every), ("min_hold", min_hold)):
+        if interval is not None and overdue_after_ms <= to_milliseconds(interval, option, 0, TIME_MS_MAX):
+            raise BadRequest(
+                f"overdue_after must be longer than {option} ({interval!r}), or the job would be overdue between two "
+                f"runs; got {overdue_after!r}"
+            )
+    return overdue_after_ms
 
 
 async def _skip(client: LeaseClient, name: Name, blocked: tuple[str, ...], template: str) -> Skipped:
