@@ -34,6 +34,7 @@ TRANSACTIONS = {
 
 OTHER_ARGUMENTS = (
     "self name path wants ticket client limit count blocking value idle tenure min_hold every names keep replay "
+    "overdue_after "
     "fingerprint session bind using savepoint durable"
 ).split()
 """The arguments that say what to lock, or that make sense for only one kind of call."""

@@ -60,4 +60,5 @@ def test_an_outage_at_the_end_does_not_fail_the_run(cluster, caplog, monkeypatch
             return "done"
 
         assert job() == "done"
+        cluster.start()  # or closing the client would wait for it
     assert "cannot record the end of the job 'job'" in caplog.text
