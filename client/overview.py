@@ -1,12 +1,15 @@
 """Summarizes the leases in a cluster: totals, the oldest holders and the longest queues."""
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, TypeAlias
 
 from ..core.bookkeeping import Listing
 from ..core.value import frozen
 from ..core.wire.resources import Mode
 from .views import LeaseView
+
+Location: TypeAlias = tuple[str, tuple[str, ...]]
+"""A namespace and a path in it."""
 
 LIST_LENGTH_MAX: Final = 20
 """The maximum length of each list in an overview, short enough to read at a glance."""
@@ -40,6 +43,16 @@ class Overview:
     oldest: tuple[LeaseView, ...]
     queues: tuple[Queue, ...]
     marks: int = 0
+
+
+def merge_queues(queues: Iterable[Queue]) -> tuple[Queue, ...]:
+    """Return the longest queues. A name that is both a lock and a rate limit has two, which become one."""
+    merged: dict[Location, Queue] = {}
+    for queue in queues:
+        location = queue.namespace, queue.path
+        other = merged.get(location, Queue(*location, 0, 0.0))
+        merged[location] = Queue(*location, other.waiting + queue.waiting, max(other.longest, queue.longest))
+    return tuple(sorted(merged.values(), key=lambda queue: -queue.waiting)[:LIST_LENGTH_MAX])
 
 
 def build_overview(leases: Iterable[LeaseView], namespace: str = "") -> Overview:

@@ -4,10 +4,14 @@ Listings, their totals, charts and lanes omit these names unless they are asked 
 remains, without them. Whatever explains one name or one wait is complete, and so are the Python client's calls, the
 metrics and the feed. So is the usage of a node, a namespace or a session, because limits apply to all of it. Nothing
 here affects how an entry is applied.
+
+A standby is a replica of a spread that queues for the planner's lock, which it does for as long as it lives. Views omit
+standbys too, even from a session's waiters. Only a stored plan tells that lock from a user's, so the nodes return them,
+and the client's `Inspector` takes them out.
 """
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from .value import frozen
@@ -28,6 +32,9 @@ MARKER_PREFIX: Final = ".idempotency"
 ADOPTION_PREFIX: Final = "lessor-adopt"
 """Adopting a database locks random names below this one, only to get new tokens."""
 
+PLANNER_SEGMENT: Final = "plan"
+"""The last segment of the lock of a spread's planner. Users may have locks with such names too."""
+
 _ROOTS: Final = (READY_PATH[0], MARKER_PREFIX, ADOPTION_PREFIX)
 
 
@@ -41,6 +48,10 @@ def is_marker(path: tuple[str, ...]) -> bool:
 
 def is_record(namespace: str, path: tuple[str, ...]) -> bool:
     return namespace == WEB_NAMESPACE and len(path) == 2 and path[0] == RECORD_PREFIX
+
+
+def may_be_planner_lock(path: tuple[str, ...]) -> bool:
+    return len(path) > 1 and path[-1] == PLANNER_SEGMENT
 
 
 def _is_own_path(path: tuple[str, ...]) -> bool:
@@ -78,6 +89,13 @@ class Listing:
             if self.shows_resource(namespace, resource.path, resource.mode):
                 return True
         return False
+
+    def may_hide_wait(self, resources: Sequence[Resource]) -> bool:
+        """Return whether to omit a claim that waits for these resources, provided that a plan is stored below them."""
+        if len(resources) != 1 or resources[0].mode != Mode.WRITE:
+            return False
+        path = resources[0].path
+        return may_be_planner_lock(path) and path != self.path and "/".join(path).lower() not in self.text.lower()
 
     def shows_namespace(self, name: str, *, is_created: bool) -> bool:
         """A namespace that an operator has created is theirs, whatever its name."""
