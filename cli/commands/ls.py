@@ -1,17 +1,19 @@
 """`lessor ls`: lists leases with their holders, modes, expiry times and queue lengths."""
 
 import argparse
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from ...client.ops.marks import serialize_mark
+from ...client.overview import Location
 from ...client.sync.inspector import Inspector
 from ...client.views import LeaseView
 from ...core import limits
 from ...core.bookkeeping import Listing
 from ...core.wire.inspection import Search
-from ...core.wire.results import MarkInfo
-from ..claims import PathClaims, claims_by_path, claims_to_json, format_mode, resource_at
+from ...core.wire.resources import Mode
+from ...core.wire.results import ClaimInfo, MarkInfo
+from ..claims import PathClaims, add_notes, claims_by_path, claims_to_json, format_mode, format_silence, resource_at
 from ..connection import connect_client
 from ..names import format_path
 from ..options import (
@@ -29,8 +31,10 @@ SUMMARY = "List the leases in a namespace with their holders, modes, expiry time
 NOTES = """
 There is one line per holder of each path. Multi-segment paths are printed in --path syntax, such as /users/42.
 
-The nodes apply the filters and the limit, which is much faster than listing everything if there are many leases. Only
-held leases are matched, but each name is still shown with its whole queue.
+The nodes apply the filters and the limit, which is much faster than listing everything if there are many leases. Each
+name is still shown with its whole queue. A name that has only waiters, such as a rate limit, is matched by its name.
+
+If a client is unresponsive, a last column, NOTE, marks its rows.
 
 A waiter for a pool is counted under the first 16 of its names. `lessor show` finds it under any of them.
 
@@ -38,7 +42,7 @@ Marks, which `once`, rate limits and scheduled jobs leave behind, are only count
 It prints a long listing as it arrives, so check the exit code before you take the output for complete.
 
 lessor's own locks, such as .ready, /.idempotency/N and the records in the namespace lessor-web, are listed only if
---search or --namespace names them.
+--search or --namespace names them. So are the replicas of a spread that queue for its lock /NAME/plan.
 """
 EXAMPLES = """
 lessor ls
@@ -75,20 +79,24 @@ def run(options: argparse.Namespace) -> int:
     if options.marks:
         return _list_marks(options)
     is_filtered = bool(options.search or options.held_by or options.limit)
-    with connect_client(options) as client:
-        if is_filtered:
-            entries = _search(Inspector(client), options)
-        else:
-            entries = claims_by_path(client.leases(all_namespaces=options.all))
-        mark_count = Inspector(client).count_marks("" if options.all else options.namespace)
     listing = Listing("" if options.all else options.namespace, text=options.search or "")
+    with connect_client(options) as client:
+        inspector = Inspector(client)
+        if is_filtered:
+            entries = _search(inspector, listing, options)
+        else:
+            entries = claims_by_path(inspector.omit_standbys(client.leases(all_namespaces=options.all), listing))
+        mark_count = inspector.count_marks(listing.namespace)
     entries = [(namespace, claims) for namespace, claims in entries if _is_listed(listing, namespace, claims)]
+    tabulated = [] if options.json else entries
+    rows = [[namespace, *row] for namespace, claims in tabulated for row in _build_rows(claims)]
+    header = add_notes(HEADER, rows, [note for _, claims in tabulated for note in _build_notes(claims)])
     code = print_list(
         options,
         "leases",
         (claims_to_json(namespace, claims) for namespace, claims in entries),
-        HEADER,
-        ([namespace, *row] for namespace, claims in entries for row in _build_rows(claims)),
+        header,
+        rows,
         numeric_columns=NUMERIC_COLUMNS,
         empty_message=f"no {'matching ' if options.search or options.held_by else ''}leases {describe_scope(options)}",
         totals={"mark_count": mark_count},
@@ -145,20 +153,60 @@ def _is_listed(listing: Listing, namespace: str, claims: PathClaims) -> bool:
     return listing.shows(namespace, claims.path) or listing.shows_claim(namespace, on_path)
 
 
-def _search(inspector: Inspector, options: argparse.Namespace) -> list[tuple[str, PathClaims]]:
-    """Return the paths of the matching leases, each with its matching holders and all of its waiters."""
-    namespace = "" if options.all else options.namespace
+def _search(inspector: Inspector, listing: Listing, options: argparse.Namespace) -> list[tuple[str, PathClaims]]:
+    """Return the matching paths, each with its matching holders and all of its waiters."""
+    namespace = listing.namespace
     order = "name" if options.limit else "claim"  # the order matters only for the limit, and "claim" is the fastest
     query = Search(
         "claims", order, namespace=namespace, state="held", text=options.search or "", holder=options.held_by or ""
     )
     matches = inspector.search(query, options.limit or limits.CLAIMS_MAX)
-    if matches.last is not None:
-        print_error("ls", f"showing {len(matches.rows)} of {matches.total} leases; raise --limit for more")
-    waiters = inspector.search(Search("claims", "claim", namespace=namespace, state="waiting"), limits.CLAIMS_MAX)
-    paths = {(info.namespace, resource.path) for info in matches.rows for resource in info.resources}
-    entries = claims_by_path(map(inspector.to_view, [*matches.rows, *waiters.rows]))
+    queued = inspector.search(Search("claims", "claim", namespace=namespace, state="waiting"), limits.CLAIMS_MAX)
+    waiters = inspector.omit_standbys(queued.rows, listing)
+    leases, total = matches.rows, matches.total
+    unheld: set[Location] = set()
+    if not options.held_by:
+        unheld = _match_queues(waiters, listing, only_counted=matches.last is not None) - _list_paths(leases)
+        # After a cut, a later name may be among the leases that are already counted.
+        unheld = {name for name in unheld if matches.last is None or name < (leases[-1].namespace, leases[-1].path)}
+        total += len(unheld)
+    if options.limit:
+        first = sorted([*unheld, *((info.namespace, info.path) for info in leases)])[: options.limit]
+        unheld &= set(first)
+        leases = leases[: options.limit - len(unheld)]
+    if (count := len(leases) + len(unheld)) < total:
+        print_error("ls", f"showing {count} of {total} leases; raise --limit for more")
+    paths = _list_paths(leases) | unheld
+    entries = claims_by_path(map(inspector.to_view, [*leases, *waiters]))
     return [(namespace, claims) for namespace, claims in entries if (namespace, claims.path) in paths]
+
+
+def _list_paths(claims: Iterable[ClaimInfo]) -> set[Location]:
+    return {(info.namespace, resource.path) for info in claims for resource in info.resources}
+
+
+def _match_queues(waiters: Iterable[ClaimInfo], listing: Listing, *, only_counted: bool) -> set[Location]:
+    """Return the matching names that are waited for.
+
+    If the limit has cut off some leases, a lock among these may only seem to have no holder. `only_counted` then keeps
+    just the names whose units are waited for, as those of a rate limit are.
+    """
+    return {
+        (info.namespace, resource.path)
+        for info in waiters
+        for resource in info.resources
+        if listing.text.lower() in "/".join(resource.path).lower()
+        and listing.shows_resource(info.namespace, resource.path, resource.mode)
+        and (resource.mode == Mode.COUNT or not only_counted)
+    }
+
+
+def _build_notes(claims: PathClaims) -> list[str]:
+    """Build a note for each row. Waiters have no rows, so the row that counts them speaks for them."""
+    notes = [format_silence(view.unresponsive_for) for view in claims.holders] or [""]
+    if count := sum(view.unresponsive_for is not None for view in claims.waiting):
+        notes[0] = "; ".join(filter(None, [notes[0], pluralize(count, "unresponsive waiter")]))
+    return notes
 
 
 def _build_rows(claims: PathClaims) -> list[list[Any]]:

@@ -1,12 +1,15 @@
 """`lessor sessions`: list client sessions."""
 
 import argparse
-from dataclasses import asdict
+from collections import Counter
+from dataclasses import asdict, replace
 
+from ...client.sync.inspector import Inspector
 from ...core.bookkeeping import Listing
+from ..claims import add_notes, format_silence
 from ..connection import connect_client
 from ..options import add_all_namespaces, describe_scope, setup_client_command
-from ..output import format_duration, print_list, printable
+from ..output import format_duration, print_error, print_list, printable
 from ..parser import Commands, Parser
 
 SUMMARY = "List client sessions with their holder names, hosts and timeouts, and the number of held and waiting claims."
@@ -17,6 +20,10 @@ for the session timeout. Its queued requests and any leases without a TTL end wi
 HOLDER is the client's default holder name. Clients older than 0.3.0 report neither it nor their HOST.
 
 ATTACH is the number of times another client has taken over the session. This command does not open a session itself.
+
+WAITING omits a replica's place in the queue for the lock of its spread's planner.
+
+If a client that holds or waits for something is unresponsive, a last column, NOTE, marks its row.
 
 --all omits the namespace lessor-web, in which `lessor web` keeps its own records.
 """
@@ -44,10 +51,18 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    with connect_client(options) as client:
-        sessions = client.sessions(all_namespaces=options.all)
     listing = Listing("" if options.all else options.namespace)
-    sessions = [session for session in sessions if listing.shows(session.namespace)]
+    with connect_client(options) as client:
+        sessions = [each for each in client.sessions(all_namespaces=options.all) if listing.shows(each.namespace)]
+        inspector = Inspector(client)
+        with_claims = [session.number for session in sessions if session.held or session.waiting]
+        silences, is_complete = inspector.unresponsive_sessions(listing.namespace, with_claims)
+        standbys = Counter(info.session for info in inspector.standbys(listing.namespace))
+    sessions = [replace(each, waiting=max(0, each.waiting - standbys[each.number])) for each in sessions]
+    if not is_complete:
+        print_error(
+            "sessions", "there are too many sessions to check them all; `lessor ls` marks every unresponsive holder"
+        )
     rows = [
         [
             session.number,
@@ -62,8 +77,9 @@ def run(options: argparse.Namespace) -> int:
         ]
         for session in sessions
     ]
-    objects = [asdict(session) for session in sessions]
+    header = add_notes(HEADER, rows, [format_silence(silences.get(session.number)) for session in sessions])
+    objects = [asdict(session) | {"unresponsive_for": silences.get(session.number)} for session in sessions]
     empty_message = f"no sessions {describe_scope(options)}"
     return print_list(
-        options, "sessions", objects, HEADER, rows, numeric_columns=NUMERIC_COLUMNS, empty_message=empty_message
+        options, "sessions", objects, header, rows, numeric_columns=NUMERIC_COLUMNS, empty_message=empty_message
     )

@@ -59,6 +59,7 @@ class ClusterPoller:
 
     def __init__(self, client: LeaseClient, endpoints: Sequence[str]) -> None:
         self._client = client
+        self._inspector = Inspector(client)
         self._endpoints = endpoints
         self._overview: Overview | None = None
         self._overview_at = 0.0
@@ -75,7 +76,7 @@ class ClusterPoller:
         rate = None
         if not problem:
             try:
-                self._overview = Inspector(self._client).overview()
+                self._overview = self._inspector.overview()
                 rate = self._read_events()
                 self._read_timeline()
             except (Unavailable, ServiceBusy, NotAllowed) as error:
@@ -97,7 +98,7 @@ class ClusterPoller:
             return
         with suppress(ClusterTooOld):
             query = ReadTimeline(Scope("", (), TIMELINE_WINDOW_MS), LIST_LENGTH_MAX)
-            for one in reversed(Inspector(self._client).timeline(query).losses):
+            for one in reversed(self._inspector.timeline(query).losses):
                 reason = format_cause("" if one.cause == one.outcome else one.cause, one.reason)
                 self._add(Loss(one.token, one.namespace, one.path, one.holder, one.end_ms, one.outcome, reason))
         self._has_skipped_events, self._timeline_due_at = False, time.monotonic() + TIMELINE_INTERVAL_S

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from ....client.ops.status import ClusterStatus, describe_role
 from ....core.wire.commands import DEFAULT_NAMESPACE
+from ...claims import add_notes, format_silence
 from ...names import Path, format_path
 from ...output import format_duration, pluralize, printable
 from .poller import Loss, PollResult
@@ -94,9 +95,9 @@ def _render_holders(result: PollResult, limit: int | None) -> "Table":
         ]
         for lease in leases
     ]
-    return _build_table(
-        "OLDEST_HOLDERS HOLDER TOKEN> HELD> EXPIRES>", rows, placeholder=_if_known(result, "no leases held")
-    )
+    notes = [format_silence(lease.unresponsive_for) for lease in leases]
+    header = add_notes("OLDEST_HOLDERS HOLDER TOKEN> HELD> EXPIRES>".split(), rows, notes)
+    return _build_table(" ".join(header), rows, placeholder=_if_known(result, "no leases held"))
 
 
 def _render_queues(result: PollResult, limit: int | None) -> "Table":
