@@ -93,6 +93,7 @@ _BY_OBJECT: Final = {
     "Namespace": {
         "name": "The namespace's name.",
         "claims": "The number of claims in the namespace.",
+        "standbys": "How many of those claims are replicas of a spread that queue for its planner's lock.",
         "settings": "The namespace's settings. Each is null unless it has been set.",
     },
     "Namespace.settings": {
@@ -148,6 +149,8 @@ _BY_OBJECT: Final = {
         "findings": "The results of the checks.",
     },
     "Name": {
+        "throttled": "The calls that wait for this name's rate limit, up to 2,000. They are not in `leases`.",
+        "standbys": "The `claim` numbers of the waiters that are replicas of a spread, queued for its planner's lock.",
         "leases": "The holders, then the waiters in order, then leases on overlapping paths. A mark is listed too.",
         "lapsed": "A lease that recently ended without being released, if any.",
         "register_version": "The version of the name's register, if it has one.",

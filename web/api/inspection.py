@@ -1,6 +1,7 @@
 """Request handlers for the read-only views of a cluster: listings, the overview, timelines and blockers."""
 
 import base64
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any, Final
@@ -8,7 +9,7 @@ from typing import Any, Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from ...client.aio.inspector import Inspector
+from ...client.aio.inspector import Inspector, Verdicts
 from ...client.ops.marks import serialize_mark
 from ...core import limits
 from ...core.bookkeeping import MARKER_PREFIX
@@ -17,6 +18,7 @@ from ...core.wire import versions
 from ...core.wire.codec import INT_MAX, decode, encode
 from ...core.wire.commands import DEFAULT_NAMESPACE
 from ...core.wire.inspection import SORT_ORDERS, Bound, ReadActivity, ReadTimeline, Scope, Search, SortKey
+from ...core.wire.results import SessionInfo
 from ..clients import ClientPool
 from ..errors import NotFound
 from .cache import Json, TtlCache
@@ -31,6 +33,7 @@ from .views import (
     serialize_semaphore,
     serialize_session,
 )
+from .waits import read_activity, read_timeline
 
 DEFAULT_WINDOW_S: Final = 300
 DEFAULT_LANES: Final = 20
@@ -56,22 +59,22 @@ class InspectionApi:
     def __init__(self, clients: ClientPool) -> None:
         self.cache = TtlCache()
         self._clients = clients
+        self._verdicts: Verdicts = {}
 
     def handler(self, view: View) -> Callable[[Request], Awaitable[Response]]:
         async def handle(request: Request) -> Response:
             request.state.lessor_namespace = self._clients.namespace
+            directives = request.headers.get("cache-control", "").lower().split(",")
+            accepts_stale = "max-stale" in map(str.strip, directives)
 
             async def fetch() -> tuple[Json, float]:
                 async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
-                    inspector = Inspector(client)
+                    inspector = Inspector(client, self._verdicts if accepts_stale else None)
                     body, intervals = await view(request, inspector)
                 ttl_s = inspector.slices_scanned * CACHE_TTL_PER_SLICE_S + intervals * CACHE_TTL_PER_INTERVAL_S
                 return body, max(CACHE_TTL_MIN_S, ttl_s)
 
-            directives = [
-                directive.strip() for directive in request.headers.get("cache-control", "").lower().split(",")
-            ]
-            if "max-stale" in directives:
+            if accepts_stale:
                 return JSONResponse(await self.cache.get(f"{request.scope['path']}?{request.query_params}", fetch))
             body, _ = await fetch()
             return JSONResponse(body)
@@ -95,7 +98,14 @@ async def list_leases(request: Request, inspector: Inspector) -> tuple[Json, int
 
 async def list_sessions(request: Request, inspector: Inspector) -> tuple[Json, int]:
     query = _parse_search(request, "sessions")
-    return await _list(request, inspector, query, "sessions", lambda info: serialize_session(info, inspector.clock_ms))
+    return await _list(
+        request, inspector, query, "sessions", await _make_session_serializer(inspector, query.namespace)
+    )
+
+
+async def _make_session_serializer(inspector: Inspector, namespace: str) -> Callable[[SessionInfo], Json]:
+    standbys = Counter(info.session for info in await inspector.standbys(namespace))
+    return lambda info: serialize_session(info, inspector.clock_ms, standbys[info.number])
 
 
 async def list_semaphores(request: Request, inspector: Inspector) -> tuple[Json, int]:
@@ -103,7 +113,11 @@ async def list_semaphores(request: Request, inspector: Inspector) -> tuple[Json,
 
 
 async def list_namespaces(request: Request, inspector: Inspector) -> tuple[Json, int]:
-    return await _list(request, inspector, _parse_search(request, "namespaces"), "namespaces", serialize_namespace)
+    query = _parse_search(request, "namespaces")
+    standbys = Counter(info.namespace for info in await inspector.standbys(query.namespace))
+    return await _list(
+        request, inspector, query, "namespaces", lambda info: serialize_namespace(info, standbys[info.name])
+    )
 
 
 async def list_marks(request: Request, inspector: Inspector) -> tuple[Json, int]:
@@ -115,7 +129,8 @@ async def list_marks(request: Request, inspector: Inspector) -> tuple[Json, int]
 async def _list(
     request: Request, inspector: Inspector, query: Search, key: str, serialize: Callable[[Any], Json]
 ) -> tuple[Json, int]:
-    matches = await inspector.search(query, _get_limit(request, limits.WEB_LEASES_MAX, limits.WEB_LEASES_MAX))
+    search = inspector.search_claims if query.kind == "claims" else inspector.search
+    matches = await search(query, _get_limit(request, limits.WEB_LEASES_MAX, limits.WEB_LEASES_MAX))
     cursor = matches.last and base64.urlsafe_b64encode(encode(matches.last)).decode().rstrip("=")
     return {key: list(map(serialize, matches.rows)), "total": matches.total, "next": cursor}, 0
 
@@ -160,7 +175,8 @@ async def get_session(request: Request, inspector: Inspector) -> tuple[Json, int
     rows = (await inspector.search(Search("sessions", "session", session=number), 1)).rows if number else []
     if not rows:
         raise NotFound(f"session {number} has ended or never existed")
-    return serialize_session(rows[0], inspector.clock_ms), 0
+    serialize = await _make_session_serializer(inspector, rows[0].namespace)
+    return serialize(rows[0]), 0
 
 
 async def get_blockers(request: Request, inspector: Inspector) -> tuple[Json, int]:
@@ -175,14 +191,14 @@ async def get_timeline(request: Request, inspector: Inspector) -> tuple[Json, in
     query = ReadTimeline(_parse_scope(request), _get_uint(request, "lanes", DEFAULT_LANES))
     if not await inspector.supports(versions.USERS_ONLY_SEARCHES):  # an older leader omits nothing by itself
         query = replace(query, exclude=(MARKER_PREFIX,))
-    timeline = await inspector.timeline(query)
+    timeline = await read_timeline(inspector, query)
     return serialize_timeline(timeline), timeline.scanned
 
 
 async def get_activity(request: Request, inspector: Inspector) -> tuple[Json, int]:
     query = ReadActivity(_parse_scope(request), _get_uint(request, "buckets", DEFAULT_BUCKETS))
-    activity = await inspector.activity(query)
-    return serialize_activity(activity), sum(bucket.grants for bucket in activity.buckets)
+    activity, scanned = await read_activity(inspector, query)
+    return serialize_activity(activity), scanned
 
 
 async def get_history(request: Request, inspector: Inspector) -> tuple[Json, int]:

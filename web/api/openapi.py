@@ -168,6 +168,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         name=STRING,
         created=BOOLEAN,
         claims=INTEGER,
+        standbys=INTEGER,
         sessions=INTEGER,
         settings=_object(**dict.fromkeys(NAMESPACE_SETTINGS, _nullable(NUMBER))),
     ),
@@ -248,6 +249,8 @@ SCHEMAS: Final[dict[str, Schema]] = {
         rate_limit=_nullable(
             _object(units=INTEGER, waiting=INTEGER, per=_nullable(NUMBER), next_free_in=_nullable(NUMBER))
         ),
+        standbys=_array(INTEGER),
+        throttled=_array(_ref("Lease")),
         warnings=_array(STRING),
     ),
     "Node": _object(
@@ -408,7 +411,8 @@ DESCRIPTIONS: Final = {
         "Like all listings, this is not an atomic snapshot. With `Cache-Control: max-stale`, the response may be "
         "cached, and can be 16 seconds old with 100,000 leases. Listings, counts and timelines omit lessor's own "
         "locks (`.ready`, `.idempotency/N`, `lessor-adopt/ID` and the records in `lessor-web`), unless `namespace`, "
-        "`name`, `path` or `search` names them."
+        "`name`, `path` or `search` names them. They also omit the replicas of a spread that queue for its "
+        "planner's lock `NAME/plan`, unless `path` or `search` spells out that lock."
     ),
     "acquireLease": (
         "If `name` has a slash, the response has `warnings`, because that name is not the path that it resembles."
@@ -424,7 +428,10 @@ DESCRIPTIONS: Final = {
     ),
     "describeName": ("If `name` has a slash, the response has `warnings`."),
     "checkReady": ("Returns 200, or else the error that an acquire would get."),
-    "getOverview": ("It lists up to 20 leases and 20 queues."),
+    "getOverview": (
+        "It lists up to 20 leases and 20 queues. Calls that wait for a rate limit count as waiting. Observers do not, "
+        "nor do the replicas of a spread that queue for its planner's lock."
+    ),
     "getTimeline": (
         "Times are on the leader's clock. The retained history is complete from `history_start_ms`, and for "
         "losses and long holds and waits from `notable_start_ms`. If there are more names than lanes, names with "

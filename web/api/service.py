@@ -17,7 +17,7 @@ from ...client.ops.doctor.probe import probe_cluster
 from ...client.ops.marks import serialize_name_marks
 from ...client.ops.status import query_status
 from ...client.resources import read
-from ...core.bookkeeping import READY_HOLDER, READY_PATH
+from ...core.bookkeeping import READY_HOLDER, READY_PATH, Listing
 from ..clients import ClientPool
 from ..errors import GrantEnded, LeaseEnded, Stopping, classify, error_response
 from . import inspection
@@ -35,7 +35,7 @@ from .requests import (
     read_json_body,
 )
 from .tokens import LeasesByToken
-from .views import serialize_name, serialize_node
+from .views import serialize_lease, serialize_name, serialize_node
 
 READY_TIMEOUT_S: Final = 2.0
 """How long a readiness check waits for the nodes. That is enough for an election."""
@@ -159,8 +159,13 @@ class HttpApi:
             description = await client.about(path or ())
             inspector = Inspector(client)
             marks = serialize_name_marks(await inspector.marks_on(namespace, path or ()), inspector.clock_ms)
+            is_throttling = marks["rate_limit"] and marks["rate_limit"]["waiting"]
+            calls = await inspector.throttled_calls(namespace, path or ()) if is_throttling else {}
+            throttled = [serialize_lease(inspector.to_view(info)) for info in calls.get((namespace, path or ()), [])]
+            standbys = await inspector.select_standbys(description.leases, Listing(namespace))
         warnings = list_name_warnings(request.query_params.get("name", ""))
-        return JSONResponse(serialize_name(namespace, path or (), description) | marks | {"warnings": warnings})
+        extras = {"standbys": [lease.claim for lease in standbys], "throttled": throttled, "warnings": warnings}
+        return JSONResponse(serialize_name(namespace, path or (), description) | marks | extras)
 
     async def check_ready(self, request: Request) -> Response:
         """Take and release a read lock, since only that tests the key, its rights, its quotas and the cluster."""

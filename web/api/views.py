@@ -101,7 +101,7 @@ def serialize_overview(overview: Overview) -> dict[str, Any]:
     }
 
 
-def serialize_session(info: SessionInfo, clock_ms: int) -> dict[str, Any]:
+def serialize_session(info: SessionInfo, clock_ms: int, standbys: int) -> dict[str, Any]:
     session = to_session(info)
     return {
         "session": session.number,
@@ -112,7 +112,7 @@ def serialize_session(info: SessionInfo, clock_ms: int) -> dict[str, Any]:
         "timeout": session.timeout,
         "expires_in": max(0, info.expires_at_ms - clock_ms) / 1000,
         "held": session.held,
-        "waiting": session.waiting,
+        "waiting": max(0, session.waiting - standbys),
     }
 
 
@@ -127,12 +127,13 @@ def serialize_semaphore(info: SemaphoreInfo) -> dict[str, Any]:
     }
 
 
-def serialize_namespace(info: NamespaceInfo) -> dict[str, Any]:
+def serialize_namespace(info: NamespaceInfo, standbys: int) -> dict[str, Any]:
     namespace = to_namespace(info)
     return {
         "name": namespace.name,
         "created": namespace.created,
         "claims": namespace.claims,
+        "standbys": min(standbys, namespace.claims),
         "sessions": namespace.sessions,
         "settings": {name: getattr(namespace, name) or None for name in NAMESPACE_SETTINGS},
     }

@@ -37,7 +37,10 @@ export function lockPage() {
   const notice = retain(`notice ${lockKey(lock)}`, () => ({ text: "" }));
   const mark = details.data?.mark; // the API also lists it as a lease, for older programs
   const holders = details.data?.leases.filter((lease) => !lease.waiting && lease.token !== mark?.token) ?? [];
-  const waiters = details.data?.leases.filter((lease) => lease.waiting) ?? [];
+  // Replicas that stand by to plan a spread are listed only on the page of the lock for which they queue.
+  const isOmitted = (lease) => details.data.standbys.includes(lease.claim) && !pathsEqual(lease.path, lock.path);
+  const queued = details.data?.leases.filter((lease) => lease.waiting && !isOmitted(lease)) ?? [];
+  const waiters = [...queued, ...(details.data?.throttled ?? [])];
   const explained = Math.round(Number(getParam("why"))) || waiters[0]?.claim;
   const explanation = explained
     ? html`<div class="scrolls">${blockerChain(explained, { lock })}</div>`
@@ -91,10 +94,11 @@ function findResource(lease, lock) {
 }
 
 function availability(details, holders, waiters, lock, hasEvents) {
-  const { closed_for, lapsed, pins, semaphore, register_version, mark, rate_limit } = details;
+  const { closed_for, lapsed, pins, semaphore, register_version, mark, rate_limit, standbys } = details;
   const notes = [
     rate_limit && describeRateLimit(rate_limit),
-    waiters.length > 0 && `${formatCount(waiters.length, "waiter")} in the queue.`,
+    waiters.length > details.throttled.length && `${formatCount(waiters.length, "waiter")} in the queue.`,
+    standbys.length > 0 && `${formatCount(standbys.length, "replica")} standing by to plan a spread, which is normal.`,
     pins.length > 0 && `Pinned by ${pins.join(", ")}, so its leases do not expire.`,
     closed_for > 0 &&
       `Unavailable for another ${formatDuration(closed_for)} because of a lock delay or a restore.`,

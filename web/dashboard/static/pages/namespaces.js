@@ -22,7 +22,7 @@ const COLUMNS = [
     title: "Held and waiting",
     type: "number",
     sort: "-claims",
-    cell: (row) => link("leases", row, formatNumber(row.claims)),
+    cell: (row) => link("leases", row, formatNumber(row.claims - row.standbys)),
   },
   {
     title: "Sessions",
