@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ...client.ops.doctor.findings import run_checks, serialize_findings
-from ...client.ops.doctor.model import GOOD, SECURITY, Finding
+from ...client.ops.doctor.model import ADVISORY_CHECKS, GOOD, Finding
 from ...client.ops.doctor.probe import probe_cluster
 from ...client.ops.status import ClusterStatus
 from ...core.diagnostics.conditions import FAULT, WARNING
@@ -26,7 +26,8 @@ are contacted at their --cluster addresses.
 It also lists what blocks names without a running holder: leases from before a restore, lock delays, the markers of
 jobs, and pins. Only the first kind is a warning. So is a namespace or a key that has used most of a quota.
 
-It warns if anyone on the network can use the cluster. That warning never changes the exit code, even with --strict.
+It warns if anyone on the network can use the cluster, if a spread has unowned shards or failing handlers, and if a job
+is overdue (docs/operations/work.md). Those warnings never change the exit code, even with --strict.
 
 Each line gives a finding, its cause and the fix, followed by the condition's name if it has one:
 
@@ -65,7 +66,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    probe = probe_cluster(options.endpoints, options.request_timeout)
+    probe = probe_cluster(options.endpoints, options.request_timeout, with_work=True)
     results = run_checks(probe)
     report = serialize_findings(results)
     faults, warnings = report["faults"], report["warnings"]
@@ -75,7 +76,7 @@ def run(options: argparse.Namespace) -> int:
         for finding in results:
             print(_format_finding(finding))
         print(_format_summary(results, faults, warnings))
-    fails_strict = any(finding.level == WARNING and finding.check != SECURITY for finding in results)
+    fails_strict = any(finding.level == WARNING and finding.check not in ADVISORY_CHECKS for finding in results)
     return exit_codes.FAILED if faults or (fails_strict and options.strict) else exit_codes.OK
 
 

@@ -26,6 +26,7 @@ from ..options import (
 )
 from ..output import format_duration, pluralize, print_error, print_list, printable
 from ..parser import Commands, Parser
+from ..work import list_work
 
 SUMMARY = "List the leases in a namespace with their holders, modes, expiry times and number of waiters."
 NOTES = """
@@ -41,6 +42,10 @@ A waiter for a pool is counted under the first 16 of its names. `lessor show` fi
 Marks, which `once`, rate limits and scheduled jobs leave behind, are only counted. --marks lists them, oldest first.
 It prints a long listing as it arrives, so check the exit code before you take the output for complete.
 
+--work says whether each spread, each job with --overdue-after, and each rate limit with waiting calls is doing its work
+(docs/operations/work.md). Those that need attention come first, and the exit code is still 0. It lists all registers to
+find them, so do not poll it.
+
 lessor's own locks, such as .ready, /.idempotency/N and the records in the namespace lessor-web, are listed only if
 --search or --namespace names them. So are the replicas of a spread that queue for its lock /NAME/plan.
 """
@@ -49,6 +54,7 @@ lessor ls
 lessor ls --all                                        all namespaces
 lessor ls --search report --limit 20                   the first 20 matches, by name
 lessor ls --marks --limit 20                           the 20 oldest marks
+lessor ls --work --all                                 is all the work running?
 lessor ls --json | jq '.leases[] | select(.waiting != [])'
 """
 
@@ -72,10 +78,15 @@ def register(commands: "Commands[Parser]") -> None:
     parser.option("--held-by", metavar="HOLDER", parse=non_empty_str, env_var="", help="only the leases of this holder")
     parser.option("--limit", metavar="N", parse=positive_int, env_var="", help="show only the first N leases, by name")
     parser.switch("--marks", env_var="", help="list marks instead of leases")
+    parser.switch("--work", env_var="", help="list spreads, jobs and rate limits with their states, instead of leases")
     setup_client_command(parser, run)
 
 
 def run(options: argparse.Namespace) -> int:
+    if options.work:
+        if options.marks or options.held_by:
+            options.parser.error("--work cannot be combined with --marks or --held-by")
+        return list_work(options)
     if options.marks:
         return _list_marks(options)
     is_filtered = bool(options.search or options.held_by or options.limit)

@@ -3,7 +3,7 @@
 import math
 import time
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from ...core import limits
 from ...core.errors import BadRequest, Malformed
@@ -11,6 +11,7 @@ from ...core.wire.commands import Describe, GetRegister, ListRecords, Validate
 from ...core.wire.inspection import Search
 from ...core.wire.results import ClaimInfo, ClaimPage, RecordPage, Register, RegisterInfo, Valid
 from ..errors import NotAllowed, expect
+from ..overview import Location
 from ..sansio.spread import formats
 from ..sansio.spread.formats import SHARDS_MAX, Key, MemberData, NewerFormat, Paths
 from ..sansio.work.job_record import decode_record, to_record_path
@@ -40,8 +41,6 @@ LEASES_MAX: Final = 3 * SHARDS_MAX
 
 MARKS_EXAMINED_MAX: Final = 20
 """How many marks below an overdue job are searched for a period. A job has two or three."""
-
-Location: TypeAlias = tuple[str, tuple[str, ...]]
 
 
 class WorkReader:

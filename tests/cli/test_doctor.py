@@ -515,6 +515,6 @@ def test_an_open_cluster_is_reported_without_failing(
     run: Run, monkeypatch: pytest.MonkeyPatch, listening: str, *, is_anonymous: bool, is_open: bool
 ) -> None:
     found = probe(*[status(node, listening=listening) for node in ENDPOINTS], is_anonymous=is_anonymous)
-    monkeypatch.setattr("lessor.cli.commands.doctor.probe_cluster", lambda *_: found)
+    monkeypatch.setattr("lessor.cli.commands.doctor.probe_cluster", lambda *_, **__: found)
     result = run("doctor", "--strict")
     assert (result.code, "anyone" in result.out, "all is well" in result.out) == (exit_codes.OK, is_open, not is_open)

@@ -44,6 +44,8 @@ SHOW_KEYS = KEYS | {
     "closed_by",
     "lapsed",
     "register_version",
+    "work",
+    "last_hold",
 }
 
 

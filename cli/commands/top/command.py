@@ -22,6 +22,8 @@ NOTES = """
 Shows the nodes, the oldest holders and longest queues across all namespaces, and the leases that most recently expired
 or were broken. Press `q` or Ctrl-C to quit. If stdout is not a terminal, the view is printed once.
 
+Spreads, jobs and rate limits have the states that `lessor ls --work` gives, refreshed at most every five seconds.
+
 Calls that wait for a rate limit count as waiting. Replicas of a spread that queue for its planner's lock do not.
 
 For machine-readable output, use `lessor status`, `lessor ls --all` or `lessor watch --all` with --json.

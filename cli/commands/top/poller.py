@@ -1,17 +1,19 @@
-"""Polls a cluster for node status, current leases and recent losses."""
+"""Polls a cluster for node status, current leases, recent losses and the state of its work."""
 
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
-from ....client.errors import ClusterTooOld, NotAllowed, ServiceBusy, Unavailable
+from ....client.errors import ClusterTooOld, LessorError, NotAllowed, ServiceBusy, Unavailable
 from ....client.operations import UNREACHABLE_REVISION
 from ....client.ops.status import ClusterStatus, query_status
 from ....client.overview import LIST_LENGTH_MAX, Overview
+from ....client.sansio.work.reading import Reading
 from ....client.sync.inspector import Inspector
 from ....client.sync.lease_client import LeaseClient
+from ....client.sync.work_reader import WorkReader
 from ....core.bookkeeping import Listing
 from ....core.wire.events import LOSS_KINDS
 from ....core.wire.inspection import ReadTimeline, Scope
@@ -26,6 +28,13 @@ EVENT_WINDOW: Final = 2_000
 TIMELINE_INTERVAL_S: Final = 10.0
 TIMELINE_WINDOW_MS: Final = 3_600_000
 """Losses among the skipped events are found in the last hour of the timeline. That costs more, so it is read rarely."""
+
+WORK_INTERVAL_S: Final = 5.0
+WORK_BACKOFF_FACTOR: Final = 10
+"""The pause between two readings of the work: the minimum, and its multiple of the time that the last one took."""
+
+WORK_TIME_S: Final = 4.0
+"""How long a reading of the work may hold up the screen."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +61,7 @@ class PollResult:
     """Leases that expired or were broken, newest first."""
     rate: float | None
     """Events per second since the previous poll."""
+    work: Reading = field(default_factory=lambda: Reading(()))
 
 
 class ClusterPoller:
@@ -66,6 +76,7 @@ class ClusterPoller:
         self._losses: list[Loss] = []
         self._has_skipped_events = False
         self._timeline_due_at = 0.0
+        self._work_reader, self._work, self._work_due_at = WorkReader(client), Reading(()), 0.0
         self._cursor = 0
         self._last_sample: tuple[float, int] | None = None  # (time, revision)
 
@@ -83,8 +94,19 @@ class ClusterPoller:
                 problem = str(error)
             else:
                 self._overview_at = time.monotonic()
+                self._read_work()
         age_s = time.monotonic() - self._overview_at
-        return PollResult(cluster, problem, self._overview, age_s, tuple(self._losses), rate)
+        return PollResult(cluster, problem, self._overview, age_s, tuple(self._losses), rate, self._work)
+
+    def _read_work(self) -> None:
+        if (began := time.monotonic()) < self._work_due_at:
+            return
+        try:
+            self._work = self._work_reader.read(WORK_TIME_S)
+        except LessorError as error:
+            self._work = Reading(self._work.work, (f"it has failed, so any states are old: {error}",))
+        now = time.monotonic()
+        self._work_due_at = now + max(WORK_INTERVAL_S, WORK_BACKOFF_FACTOR * (now - began))
 
     def _add(self, loss: Loss) -> None:
         if all(known.token != loss.token for known in self._losses):

@@ -1,10 +1,12 @@
-"""Renders the `lessor top` screen: nodes, oldest holders, longest queues and recent losses."""
+"""Renders the `lessor top` screen: nodes, work, oldest holders, longest queues and recent losses."""
 
 import datetime as dt
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from ....client.ops.status import ClusterStatus, describe_role
+from ....client.ops.work import summarize
+from ....client.sansio.work.reading import get_kind, needs_attention
 from ....core.wire.commands import DEFAULT_NAMESPACE
 from ...claims import add_notes, format_silence
 from ...names import Path, format_path
@@ -36,14 +38,18 @@ def render_screen(result: PollResult, width: int, height: int | None = None) -> 
     limit = _row_limit(result, width, height)
     holders, queues = _render_holders(result, limit), _render_queues(result, limit)
     middle = [Columns([holders, queues], padding=(0, 4))] if width >= WIDE_LAYOUT_COLUMNS else [holders, "", queues]
-    return Group(_render_summary(result), _render_nodes(result.cluster), "", *middle, "", _render_losses(result, limit))
+    top = [_render_summary(result), _render_nodes(result.cluster), *_render_work(result, limit)]
+    return Group(*top, "", *middle, "", _render_losses(result, limit))
 
 
 def _row_limit(result: PollResult, width: int, height: int | None) -> int | None:
     if height is None:
         return None
     stacked_lists = 2 if width >= WIDE_LAYOUT_COLUMNS else 3
-    return max(ROWS_MIN, (height - FIXED_LINES - len(result.cluster.nodes)) // stacked_lists)
+    lines = height - FIXED_LINES - len(result.cluster.nodes) - len(result.work.gaps)
+    if count := len(result.work.work):  # it gets a list's share of the lines, after its header and a blank line
+        lines -= 2 + min(count, max(ROWS_MIN, (lines - 2) // (stacked_lists + 1)))
+    return max(ROWS_MIN, lines // stacked_lists)
 
 
 def _render_summary(result: PollResult) -> "Table":
@@ -57,6 +63,8 @@ def _render_summary(result: PollResult) -> "Table":
         parts += [f"{result.overview.held} held", f"{result.overview.waiting} waiting"]
         if result.overview.marks:
             parts.append(pluralize(result.overview.marks, "mark"))
+        if count := sum(map(needs_attention, result.work.work)):
+            parts.append((f"{count} {'needs' if count == 1 else 'need'} attention", "bold red"))
         if result.problem:
             parts.append(f"as of {format_duration(result.age_s)} ago")
     if result.rate is not None:
@@ -76,6 +84,22 @@ def _render_nodes(cluster: ClusterStatus) -> "Table":
         counts = (status.sessions, status.applied_upto)
         rows.append([str(status.node), node.endpoint, role, *map(str, counts), printable(status.version)])
     return _build_table("NODE ENDPOINT ROLE SESSIONS> APPLIED> VERSION", rows)
+
+
+def _render_work(result: PollResult, limit: int | None) -> list["Table | str"]:
+    reading = result.work
+    rows: list[Row] = [
+        [
+            _format_name(work.namespace, work.path),
+            get_kind(work),
+            (work.state.value, "bold red" if needs_attention(work) else ""),
+            summarize(work),
+        ]
+        for work in reading.work[:limit]
+    ]
+    parts: list[Table | str] = ["", _build_table("WORK KIND STATE DETAILS", rows, wraps_last=True)] if rows else []
+    gaps: list[Row] = [[(printable(f"the reading of the work is incomplete: {gap}"), "yellow")] for gap in reading.gaps]
+    return [*parts, _build_table("", gaps)] if gaps else parts
 
 
 def _if_known(result: PollResult, text: str) -> str:
@@ -132,7 +156,7 @@ def _format_cause(loss: Loss) -> str:
     return printable(f"{loss.kind}: {loss.reason}" if loss.reason else loss.kind)
 
 
-def _build_table(header: str, rows: Sequence[Row], placeholder: str = "") -> "Table":
+def _build_table(header: str, rows: Sequence[Row], placeholder: str = "", *, wraps_last: bool = False) -> "Table":
     """Build a table. Cells are never interpreted as markup.
 
     Each word of `header` names a column. An underscore stands for a space, and a trailing `>` right-aligns the column.
@@ -144,6 +168,8 @@ def _build_table(header: str, rows: Sequence[Row], placeholder: str = "") -> "Ta
     for name in header.split():
         justify = "right" if name.endswith(">") else "left"
         table.add_column(name.rstrip(">").replace("_", " "), justify=justify, no_wrap=True)  # type: ignore[arg-type]
+    if wraps_last:  # it is then the first to shrink
+        table.columns[-1].no_wrap = False
     for row in rows or ([[(placeholder, "dim")]] if placeholder else []):
         table.add_row(*[Text(cell) if isinstance(cell, str) else Text(*cell) for cell in row])
     return table

@@ -5,7 +5,7 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind
-from . import addresses, connectivity, consensus, hosts, names, quotas
+from . import addresses, connectivity, consensus, hosts, names, quotas, work
 from .model import LEVELS, Finding, ProbedCluster, ProbeResult
 
 _KINDS_BY_CHECK: Final = {
@@ -80,6 +80,7 @@ CHECKS: Final[tuple[Callable[[ProbedCluster], list[Finding]], ...]] = (
     hosts.check_descriptors,
     names.check_names,
     quotas.check_quotas,
+    work.check_work,
 )
 
 

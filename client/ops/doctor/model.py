@@ -11,6 +11,7 @@ from ....core.wire.access import KeyInfo
 from ....core.wire.requests import Condition, StatusResponse
 from ....core.wire.results import MarkPage
 from ...operations import Namespace, Pinned
+from ...sansio.work.reading import Reading
 from ..blocks import Block
 from ..status import ClusterStatus, NodeStatus
 
@@ -18,7 +19,9 @@ GOOD: Final = "good"
 LEVELS: Final = (FAULT, WARNING, GOOD)
 
 SECURITY: Final = "security"
-"""The check whose warning never affects the exit code, because a trusted network is a supported set-up."""
+WORK: Final = "work"
+ADVISORY_CHECKS: Final = (SECURITY, WORK)
+"""Their warnings never affect the exit code. A trusted network is a supported set-up, and work is not the cluster's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +76,7 @@ class ProbeResult:
     """Set if a host name leads to an empty server as well as to one that has data."""
     is_anonymous: bool = False
     """Whether the probe had neither a key nor the secret."""
+    work: Reading = field(default_factory=lambda: Reading(()))
 
 
 @dataclass(frozen=True, slots=True)

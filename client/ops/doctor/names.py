@@ -52,7 +52,7 @@ def check_names(cluster: ProbedCluster) -> list[Finding]:
 
 
 def _summarize(level: str, items: Sequence[str], noun: str, state: str, remedy: str) -> Finding:
-    return Finding(level, "names", f"{pluralize(len(items), noun)} {state}: {_abbreviate(items)}", remedy)
+    return Finding(level, "names", f"{pluralize(len(items), noun)} {state}: {abbreviate(items)}", remedy)
 
 
 def _format_block(block: Block) -> str:
@@ -64,6 +64,6 @@ def _format_name(namespace: str, path: tuple[str, ...]) -> str:
     return f"{format_shell_name(path)} in namespace {namespace!r}" if path else f"the whole namespace {namespace!r}"
 
 
-def _abbreviate(items: Sequence[str]) -> str:
+def abbreviate(items: Sequence[str]) -> str:
     more = f" and {len(items) - EXAMPLES_MAX} more" if len(items) > EXAMPLES_MAX else ""
     return ", ".join(items[:EXAMPLES_MAX]) + more

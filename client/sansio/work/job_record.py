@@ -1,6 +1,6 @@
 """What a job with `overdue_after` stores about its runs. Releases mix, so this format may only grow.
 
-It is a JSON object, which `lessor register read` shows as it is. Readers ignore keys that they do not know. Times are
+It is a JSON object, which `lessor register get` shows as it is. Readers ignore keys that they do not know. Times are
 in milliseconds, on the wall clock of the host that ran the job.
 """
 

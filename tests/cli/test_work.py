@@ -1,0 +1,235 @@
+"""`ls --work`, `show`, `top` and `doctor` give each spread, job and rate limit the same state."""
+
+import json
+import shlex
+import threading
+import time
+from contextlib import contextmanager, suppress
+
+import pytest
+
+import lessor
+from lessor.cli import exit_codes
+from lessor.client.sansio.work.job_record import JobRecord, JobRun, to_record_path
+from lessor.client.sync import work_reader
+from lessor.client.sync.work_reader import WorkReader
+from lessor.core import limits
+
+from ..support.waiting import until
+
+HOUR_MS = 3_600_000
+
+
+def make_run(hours_ago, *, token=1, took_ms=5_000, error="", holder="cron-1"):
+    return JobRun(holder, token, int(time.time() * 1000 - hours_ago * HOUR_MS), took_ms, error)
+
+
+def store(client, path, data):
+    with client.lock(path) as lease:
+        lease.write(data)
+
+
+def record_job(client, name, **fields):
+    record = JobRecord(26 * HOUR_MS, make_run(100).started_ms, **fields)
+    store(client, to_record_path((name,)), record.encode())
+
+
+@contextmanager
+def spreading(client, name="feeds", shards=range(4), **options):
+    done = threading.Event()
+    thread = threading.Thread(
+        target=lambda: client.spread(name, shards, lambda shard: shard.sleep(), settle=0, until=done, **options)
+    )
+    thread.start()
+    try:
+        until(lambda: len(client.describe((name, "shards"))) == options.get("capacity", len(shards)), "the shards run")
+        yield
+    finally:
+        done.set()
+        thread.join()
+
+
+@pytest.fixture
+def ask(run, service):
+    return lambda *arguments: run(*arguments, "--endpoints", service)
+
+
+@pytest.fixture
+def states(ask):
+    return lambda: {each["name"]: each["state"] for each in ask("ls", "--work", "--json").json["work"]}
+
+
+def list_findings(ask, *flags):
+    result = ask("doctor", "--json", "--request-timeout", "60", *flags)
+    return result.code, [(each["level"], each["text"]) for each in result.json["findings"] if each["check"] == "work"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "state", "details"),
+    [
+        (lambda: {"success": make_run(24.5)}, "ok", "last success 1d00h ago"),
+        (lambda: {"success": make_run(26.5)}, "overdue", "last success 1d02h ago; no host has started it since"),
+        (
+            lambda: {"success": make_run(24.5), "failure": make_run(1, error="KeyError"), "failures": 1},
+            "failed",
+            "last success 1d00h ago; 1 failure since, the last with KeyError",
+        ),
+        (
+            lambda: {"running": make_run(1, token=99, took_ms=None)},
+            "overdue",
+            "no success yet; 1 failure, the last with no result",
+        ),
+    ],
+)
+def test_every_view_gives_a_job_the_same_state(client, ask, fields, state, details):
+    record_job(client, "report", **fields())
+    listed, shown = ask("ls", "--work"), ask("show", "report")
+    assert (listed.code, shown.code) == (exit_codes.OK, exit_codes.FAILED)
+    assert listed.out.splitlines()[1].split(maxsplit=3) == ["job", "report", state, details]
+    assert shown.out.splitlines()[0] == f"job:         {state}: {details}"
+    assert [each["state"] for each in ask("show", "report", "--json").json["work"]] == [state]
+
+
+def test_a_run_that_hangs_is_running_until_the_job_is_overdue(client, ask, states):
+    with client.lock("report") as lease:
+        for hours, state in ((25, "running"), (27, "overdue")):
+            running = make_run(3, token=lease.token, took_ms=None)
+            record = JobRecord(26 * HOUR_MS, 1, running=running, success=make_run(hours))
+            lease.write(record.encode(), to_record_path(("report",)))
+            assert states() == {"report": state}
+        assert "what to do:  check whether the run on cron-1 hangs" in ask("show", "report").out
+
+
+@pytest.mark.parametrize("option", ["every", "min_hold"])
+def test_a_host_that_runs_an_overdue_job_without_the_option_is_named(client, ask, option):
+    record_job(client, "report", success=make_run(27))
+    client.singleton("report", **{option: "20d"})(lambda: None)()
+    assert "tester has started it without recording the run" in ask("ls", "--work").out
+
+
+@pytest.mark.slow
+def test_a_spread_is_explained_until_the_printed_command_retires_it(client, ask, run, states):
+    with spreading(client, capacity=3):
+        until(lambda: " ready " in ask("show", "feeds").out, "the replica has settled")
+        shown = ask("show", "feeds")
+        assert shown.out.splitlines()[:5] == [
+            "spread:      unowned: 3 of 4 shards owned; 1 replica has capacity for 3",
+            "what to do:  add replicas, or raise their `capacity`",
+            "replicas:    1",
+            "  HOLDER  STATE  SHARDS  CAPACITY  FAILING",
+            "  tester  ready       3         3  0",
+        ]
+        assert (shown.code, "below:" in shown.out) == (exit_codes.OK, False)
+        assert len(ask("show", "feeds", "--json").json["overlapping"]) == 6
+    assert states() == {"feeds": "stopped"}
+    command = ask("show", "feeds").out.partition("then use: lessor ")[2].splitlines()[0]
+    assert (run(*shlex.split(command)).code, states()) == (exit_codes.OK, {})
+
+
+def test_a_limit_is_listed_while_calls_wait_for_it_and_a_semaphore_is_not(service, client, ask, states):
+    def wait(call):
+        with suppress(lessor.LessorError), call():
+            pass
+
+    client.acquire(lessor.units("pool", 1, limit=1))
+    with lessor.connect(service) as other:
+        calls = [lambda: other.rate_limit("geocoder", 2, per="1h")] * 5 + [
+            lambda: other.lock(lessor.units("pool", 1, limit=1))
+        ]
+        threads = [threading.Thread(target=wait, args=(call,)) for call in calls]
+        for thread in threads:
+            thread.start()
+        until(lambda: sum(view.waiting for view in client.leases()) == 4, "the calls wait")
+        assert states() == {"geocoder": "throttling"}
+        assert ask("show", "geocoder").out.startswith(
+            "limit:       throttling: 2 of 2 used; 3 calls waiting, for up to"
+        )
+    for thread in threads:
+        thread.join()
+
+
+@pytest.mark.slow
+def test_doctor_warns_of_work_without_changing_its_exit_code(client, ask):
+    strict_code, findings = list_findings(ask, "--strict")
+    assert findings == []
+    record_job(client, "report", success=make_run(27))
+    record_job(client, "fine", success=make_run(1))
+    with spreading(client, "retired"):
+        pass
+    with spreading(client, capacity=3):
+        code, findings = list_findings(ask, "--strict")
+    assert [(level, text.partition(":")[0]) for level, text in findings] == [
+        ("warning", "the job 'report' in namespace 'default' is overdue"),
+        ("warning", "the spread 'feeds' in namespace 'default' is unowned"),
+        ("good", "1 spread without replicas"),
+    ]
+    assert code == strict_code
+
+
+@pytest.mark.slow
+def test_every_view_says_when_its_reading_is_incomplete(client, ask, monkeypatch):
+    monkeypatch.setattr(work_reader, "WORK_MAX", 1)
+    for name in "ab":
+        record_job(client, name, success=make_run(1))
+    listed = ask("ls", "--work", "--json")
+    assert (listed.code, listed.json["complete"], "incomplete" in listed.err) == (exit_codes.OK, False, True)
+    assert ["incomplete" in text for _, text in list_findings(ask)[1]] == [True]
+    assert until(lambda: "incomplete" in ask("top", "--once").out, "top has polled")
+
+
+def test_a_reader_searches_each_register_once_and_still_finds_new_work(client, monkeypatch):
+    monkeypatch.setattr(limits, "LIST_PAGE_MAX", 2)
+    monkeypatch.setattr(work_reader, "PAGES_MAX", 2)
+    for number in range(5):
+        store(client, f"unrelated-{number}", b"x")
+    record_job(client, "first", success=make_run(1))
+    reader = WorkReader(client)
+    readings = [reader.read(), reader.read()]
+    record_job(client, "second", success=make_run(1))
+    with client.lock(to_record_path(("first",))) as lease:
+        lease.erase()
+    readings.append(reader.read())
+    assert [([work.path for work in each.work], len(each.gaps)) for each in readings] == [
+        ([], 1),
+        ([("first",)], 0),
+        ([("second",)], 0),
+    ]
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"",
+        b"\xff",
+        b"[" * 50_000,
+        b'{"lessor_job": 1}',
+        json.dumps({"lessor_job": 1, "overdue_after_ms": 1e999, "first_ms": 1, "failures": 0}).encode(),
+    ],
+    ids=range(5),
+)
+def test_a_damaged_record_breaks_no_view(client, ask, states, data):
+    store(client, to_record_path(("report",)), data)
+    assert (states(), ask("show", "report").code) == ({}, exit_codes.FAILED)
+
+
+@pytest.mark.slow
+def test_stored_text_stays_text(client, ask):
+    name, text = "[bold]'a' $(b)\u202e", "\x1b[31m\n\ud800" + "x" * 10_000
+    run = {"holder": text, "token": 1, "started_ms": 1, "error": text}
+    record = {"lessor_job": 1, "overdue_after_ms": 1, "first_ms": 1, "failures": 1, "failure": run}
+    store(client, to_record_path((name,)), json.dumps(record).encode())
+    until(lambda: "overdue" in ask("top", "--once").out, "top has polled")
+    for arguments in (("ls", "--work"), ("show", name), ("top", "--once"), ("doctor", "--request-timeout", "60")):
+        out = ask(*arguments).out
+        assert ("[bold]" in out, out.replace("\n", "").isprintable(), len(out) < 5_000) == (True, True, True), out
+    assert ask("ls", "--work", "--json").json["work"][0]["job"]["last_failure"]["holder"] == text.replace("\ud800", "?")
+
+
+def test_show_gives_the_last_hold_of_a_name_that_nobody_holds(client, ask):
+    assert ask("show", "report", "--json").json["last_hold"] is None
+    for _ in range(2):
+        with client.lock("report") as lease:
+            assert "last hold" not in ask("show", "report").out
+    with client.lock(("report", "below")):
+        pass
+    assert f"last hold:   tester (token {lease.token}) for " in ask("show", "report").out
