@@ -113,6 +113,7 @@ nav:
           - operations/namespaces.md
       - Observe:
           - operations/inspecting.md
+          - operations/work.md
           - operations/monitoring.md
           - operations/dashboard.md
           - operations/troubleshooting.md
