@@ -1,5 +1,6 @@
 """Fixtures for CLI tests: a terminal of fixed width, and a single-node service."""
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -20,6 +21,17 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.fixture(autouse=True)
 def _fixed_width(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "100")
+
+
+@pytest.fixture(autouse=True)
+def _restore_key() -> Iterator[None]:
+    """A command that runs in this process exports its --key, which later tests would then use."""
+    before = os.environ.get("LESSOR_KEY")
+    yield
+    if before is None:
+        os.environ.pop("LESSOR_KEY", None)
+    else:
+        os.environ["LESSOR_KEY"] = before
 
 
 @pytest.fixture
