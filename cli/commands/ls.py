@@ -11,7 +11,6 @@ from ...client.views import LeaseView
 from ...core import limits
 from ...core.bookkeeping import Listing
 from ...core.wire.inspection import Search
-from ...core.wire.resources import Mode
 from ...core.wire.results import ClaimInfo, MarkInfo
 from ..claims import PathClaims, add_notes, claims_by_path, claims_to_json, format_mode, format_silence, resource_at
 from ..connection import connect_client
@@ -174,20 +173,15 @@ def _search(inspector: Inspector, listing: Listing, options: argparse.Namespace)
     matches = inspector.search(query, options.limit or limits.CLAIMS_MAX)
     queued = inspector.search(Search("claims", "claim", namespace=namespace, state="waiting"), limits.CLAIMS_MAX)
     waiters = inspector.omit_standbys(queued.rows, listing)
-    leases, total = matches.rows, matches.total
-    unheld: set[Location] = set()
-    if not options.held_by:
-        unheld = _match_queues(waiters, listing, only_counted=matches.last is not None) - _list_paths(leases)
-        # After a cut, a later name may be among the leases that are already counted.
-        unheld = {name for name in unheld if matches.last is None or name < (leases[-1].namespace, leases[-1].path)}
-        total += len(unheld)
-    if options.limit:
-        first = sorted([*unheld, *((info.namespace, info.path) for info in leases)])[: options.limit]
-        unheld &= set(first)
-        leases = leases[: options.limit - len(unheld)]
-    if (count := len(leases) + len(unheld)) < total:
-        print_error("ls", f"showing {count} of {total} leases; raise --limit for more")
-    paths = _list_paths(leases) | unheld
+    leases, paths = matches.rows, _list_paths(matches.rows)
+    if matches.last is not None:
+        print_error("ls", f"showing {len(leases)} of {matches.total} leases; raise --limit for more")
+    elif not options.held_by:  # names that only have waiters get the room that the leases leave
+        unheld = sorted(_match_queues(waiters, listing) - paths)
+        room = options.limit - len(leases) if options.limit else len(unheld)
+        paths.update(unheld[:room])
+        if more := len(unheld[room:]):
+            print_error("ls", f"omitting {pluralize(more, 'name')} that only waiters want; raise --limit for more")
     entries = claims_by_path(map(inspector.to_view, [*leases, *waiters]))
     return [(namespace, claims) for namespace, claims in entries if (namespace, claims.path) in paths]
 
@@ -196,19 +190,14 @@ def _list_paths(claims: Iterable[ClaimInfo]) -> set[Location]:
     return {(info.namespace, resource.path) for info in claims for resource in info.resources}
 
 
-def _match_queues(waiters: Iterable[ClaimInfo], listing: Listing, *, only_counted: bool) -> set[Location]:
-    """Return the matching names that are waited for.
-
-    If the limit has cut off some leases, a lock among these may only seem to have no holder. `only_counted` then keeps
-    just the names whose units are waited for, as those of a rate limit are.
-    """
+def _match_queues(waiters: Iterable[ClaimInfo], listing: Listing) -> set[Location]:
+    """Return the matching names that are waited for."""
     return {
         (info.namespace, resource.path)
         for info in waiters
         for resource in info.resources
         if listing.text.lower() in "/".join(resource.path).lower()
         and listing.shows_resource(info.namespace, resource.path, resource.mode)
-        and (resource.mode == Mode.COUNT or not only_counted)
     }
 
 
