@@ -11,6 +11,8 @@ GAP: Final = "  "
 ELLIPSIS: Final = "…"
 NAME_HEADING: Final = "NAME"
 """Users copy this column into other commands, so it is the last to be truncated."""
+SENTENCE_HEADINGS: Final = ("DETAILS", "FAILING")
+"""A last column of sentences makes no sense with its middle cut out, so the terminal wraps such a table instead."""
 SHORTENED_NOTE: Final = "Long names are shortened. Use --json or a pipe to get them in full."
 TRUNCATED_WIDTH_MIN: Final = 10
 """Text that is any shorter than this is no longer recognizable."""
@@ -43,7 +45,7 @@ def format_table(
     continue in another table below, which repeats the first column. A note at the end says if names were truncated.
     """
     columns = _build_columns(header, rows, set(align_right))
-    if not sys.stdout.isatty():
+    if not sys.stdout.isatty() or header[-1] in SENTENCE_HEADINGS:
         return _render(columns, indent)
     width = shutil.get_terminal_size().columns - len(indent)
     parts = [_shrink(part, width) for part in _split(columns, width)]

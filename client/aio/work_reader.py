@@ -3,13 +3,14 @@
 import math
 import time
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from ...core import limits
 from ...core.errors import BadRequest, Malformed
 from ...core.wire.commands import Describe, GetRegister, ListRecords, Validate
 from ...core.wire.inspection import Search
-from ...core.wire.results import ClaimInfo, ClaimPage, RecordPage, Register, RegisterInfo, Valid
+from ...core.wire.results import ClaimInfo, ClaimPage, MarkInfo, RecordPage, Register, RegisterInfo, Valid
 from ..errors import NotAllowed, expect
 from ..overview import Location
 from ..sansio.spread import formats
@@ -65,7 +66,7 @@ class WorkReader:
         """Read all the work, or as much as fits in this time. The next reading continues an unfinished search."""
         began = time.monotonic()
         self._begin()
-        if not await self._find_registers(began + seconds / 2):
+        if not await self._find_registers(began + 0.75 * seconds):
             self._gaps["not all registers have been searched"] = None
         if self._has_too_many:
             self._gaps[f"only {WORK_MAX} jobs and spreads are read"] = None
@@ -143,17 +144,22 @@ class WorkReader:
 
     async def _read_job(self, namespace: str, path: tuple[str, ...], register: Register) -> JobStatus:
         record = decode_record(register.data)
-        if record.running is not None and not isinstance(await self._execute(Validate(record.running.token)), Valid):
+        lease = None if record.running is None else await self._execute(Validate(record.running.token))
+        if lease is not None and not isinstance(lease, Valid):
             latest = decode_record((await self._get(namespace, to_record_path(path))).data)  # it may have just ended
             record = latest.abandon() if latest.running == record.running else latest
-        status = JobStatus(namespace, path, record, time.time_ns() // 1_000_000)
+        is_unresponsive = isinstance(lease, Valid) and bool(lease.claim.unresponsive_since_ms)
+        status = JobStatus(namespace, path, record, time.time_ns() // 1_000_000, is_unresponsive=is_unresponsive)
         if status.state != State.OVERDUE or record.running is not None:
             return status
-        below = await self._inspector.marks_below(namespace, path, MARKS_EXAMINED_MAX)
-        marks = [mark for mark in below.marks if mark.path[:-1] == path and describe_period(mark.path)]
+        clock_ms = self._inspector.clock_ms  # that of the record, or a run that begins now would seem to be unrecorded
+        traces: list[MarkInfo | ClaimInfo] = []
         with suppress(BadRequest, NotAllowed):
-            marks += (await self._inspector.marks_on(namespace, cooldown_path(path))).marks
-        return JobStatus(namespace, path, record, status.now_ms, find_unrecorded_start(record, marks))
+            traces += [info for info in (await self._describe(namespace, path)).claims if info.path == path]
+            below = await self._inspector.marks_below(namespace, path, MARKS_EXAMINED_MAX)
+            traces += [mark for mark in below.marks if mark.path[:-1] == path and describe_period(mark.path)]
+            traces += (await self._inspector.marks_on(namespace, cooldown_path(path))).marks
+        return replace(status, unrecorded_by=find_unrecorded_start(record, traces, clock_ms))
 
     async def _read_spread(self, namespace: str, paths: Paths, register: Register) -> SpreadStatus:
         plan = formats.decode_plan(register.data)

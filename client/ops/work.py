@@ -16,7 +16,7 @@ TEXT_MAX: Final = 200
 
 _SPREAD_REMEDIES: Final = {
     Cause.CAPACITY: "add replicas, or raise their `capacity`",
-    Cause.UNRESPONSIVE: "restart that replica, or check its network; its shards move when their leases expire",
+    Cause.UNRESPONSIVE: "restart what is unresponsive, or check its network; the shards move when their leases expire",
     Cause.STUCK: "read the replicas' logs, and look for a lease on or above the shards that is not a replica's",
 }
 
@@ -40,9 +40,17 @@ def advise(work: Work) -> str:
         return "nothing, if the calls can wait this long; otherwise make fewer, or raise the limit"
     if work.state == State.STOPPED:
         return "start its replicas"
+    if not work.is_listed:
+        return "if this lasts, read the replicas' logs; the function that lists the shards may fail or hang"
     if work.cause is not None:
         return _SPREAD_REMEDIES[work.cause]
-    return "find the traceback in the log of a replica with failing handlers" if work.state == State.FAILING else ""
+    if work.state == State.FAILING:
+        return "find the traceback in the log of a replica with failing handlers"
+    if work.state == State.MOVING and len(work.replicas) < len(work.owners):
+        return (
+            "if this lasts, stop the holder that is not a replica; it may be a former one whose handlers have not ended"
+        )
+    return ""
 
 
 def find_register(work: Work) -> tuple[str, ...] | None:
@@ -60,18 +68,21 @@ def _summarize_job(job: JobStatus) -> str:
     parts = ["no success yet" if succeeded_ms is None else f"last success {_format_age(job.now_ms, succeeded_ms)} ago"]
     if record.failures and record.failure is not None:
         count = pluralize(record.failures, "failure") + ("" if succeeded_ms is None else " since")
-        parts.append(f"{count}, the last with {_quote(record.failure.error)}")
+        parts.append(f"{count} ({'latest: ' * (record.failures > 1)}{_quote(record.failure.error)})")
     if (running := record.running) is not None:
-        parts.append(f"running on {_quote(running.holder)} for {_format_age(job.now_ms, running.started_ms)}")
+        silence = ", which is unresponsive," if job.is_unresponsive else ""
+        parts.append(f"running on {_quote(running.holder)}{silence} for {_format_age(job.now_ms, running.started_ms)}")
     elif job.unrecorded_by:
         parts.append(f"{_quote(job.unrecorded_by)} has started it without recording the run")
     elif job.state == State.OVERDUE and not record.failures:
-        parts.append("no host has started it since")
+        parts.append("no host has recorded a start since")
     return "; ".join(parts)
 
 
 def _advise_on_job(job: JobStatus) -> str:
     record = job.record
+    if job.is_unresponsive and record.running is not None:
+        return f"check whether {_quote(record.running.holder)} was killed or cut off; its lease will expire"
     if job.state == State.OVERDUE and record.running is not None:
         return f"check whether the run on {_quote(record.running.holder)} hangs, and if so, stop it"
     if job.unrecorded_by:
@@ -80,7 +91,9 @@ def _advise_on_job(job: JobStatus) -> str:
         advice = f"read the log of {_quote(record.failure.holder)}"
         is_silent = job.now_ms - record.failure.started_ms > record.overdue_after_ms
         return f"{advice}, and check that the scheduler still starts the job" if is_silent else advice
-    return "check that the scheduler still starts it, with this name" if job.state == State.OVERDUE else ""
+    if job.state == State.OVERDUE:
+        return "check that the scheduler still starts it, that its command exists, and that it still has the option"
+    return ""
 
 
 def describe_run(run: JobRun, now_ms: int) -> str:
@@ -97,6 +110,8 @@ def describe_run(run: JobRun, now_ms: int) -> str:
 def _summarize_spread(spread: SpreadStatus) -> str:
     if spread.state == State.STOPPED:
         return "no replica is running"
+    if not spread.is_listed:
+        return "no replica has listed its shards"
     text, replicas = f"{spread.owned} of {pluralize(spread.shards, 'shard')} owned", spread.replicas
     if spread.cause == Cause.CAPACITY:
         takers = [
@@ -119,6 +134,8 @@ def _summarize_spread(spread: SpreadStatus) -> str:
         text += "; the others are not being handed over"
     else:
         text += f" by {pluralize(len(replicas), 'replica')}"
+    if strangers := [each for each in spread.owners if each.data is None and each.is_responsive]:
+        text += f"; {_quote(strangers[0].holder)} holds {strangers[0].load} but is not a replica"
     if reports := spread.failures:
         count = sum(report.count for report in reports)
         text += f"; {pluralize(count, 'handler')} failing, {describe_failures(reports[0], spread.clock_ms)}"

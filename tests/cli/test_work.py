@@ -10,6 +10,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
+from lessor.client.sansio.work import jobs
 from lessor.client.sansio.work.job_record import JobRecord, JobRun, to_record_path
 from lessor.client.sync import work_reader
 from lessor.client.sync.work_reader import WorkReader
@@ -68,16 +69,16 @@ def list_findings(ask, *flags):
     ("fields", "state", "details"),
     [
         (lambda: {"success": make_run(24.5)}, "ok", "last success 1d00h ago"),
-        (lambda: {"success": make_run(26.5)}, "overdue", "last success 1d02h ago; no host has started it since"),
+        (lambda: {"success": make_run(26.5)}, "overdue", "last success 1d02h ago; no host has recorded a start since"),
         (
             lambda: {"success": make_run(24.5), "failure": make_run(1, error="KeyError"), "failures": 1},
             "failed",
-            "last success 1d00h ago; 1 failure since, the last with KeyError",
+            "last success 1d00h ago; 1 failure since (KeyError)",
         ),
         (
             lambda: {"running": make_run(1, token=99, took_ms=None)},
             "overdue",
-            "no success yet; 1 failure, the last with no result",
+            "no success yet; 1 failure (no result)",
         ),
     ],
 )
@@ -100,11 +101,28 @@ def test_a_run_that_hangs_is_running_until_the_job_is_overdue(client, ask, state
         assert "what to do:  check whether the run on cron-1 hangs" in ask("show", "report").out
 
 
-@pytest.mark.parametrize("option", ["every", "min_hold"])
-def test_a_host_that_runs_an_overdue_job_without_the_option_is_named(client, ask, option):
+@pytest.mark.parametrize("option", ["every", "min_hold", None])
+def test_a_host_that_runs_an_overdue_job_without_the_option_is_named(client, ask, monkeypatch, option):
     record_job(client, "report", success=make_run(27))
-    client.singleton("report", **{option: "20d"})(lambda: None)()
-    assert "tester has started it without recording the run" in ask("ls", "--work").out
+    if option:
+        client.singleton("report", **{option: "20d"})(lambda: None)()
+    else:
+        client.acquire("report")
+    for recording_ms, is_named in ((HOUR_MS, False), (0, True)):  # it may be about to record its start
+        monkeypatch.setattr(jobs, "RECORDING_MS", recording_ms)
+        assert ("tester has started it without recording the run" in ask("ls", "--work").out) == is_named
+
+
+def test_a_listed_path_that_is_pasted_as_a_name_gets_a_hint(client, ask):
+    store(client, to_record_path(("billing", "eu")), JobRecord(1, 1).encode())
+    assert "pass --path" in ask("show", ask("ls", "--work").out.split()[5]).err
+
+
+def test_a_narrow_terminal_does_not_cut_the_details(client, ask, monkeypatch):
+    record_job(client, "report", success=make_run(27))
+    monkeypatch.setenv("COLUMNS", "40")
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    assert "ago; no host has recorded a start since" in ask("ls", "--work").out
 
 
 @pytest.mark.slow

@@ -140,7 +140,7 @@ def test_a_job_whose_cron_dies_recovers_or_is_retired(client, operator, caller):
 
     run_job(SHORT)
     operator.wait_for(report="overdue")
-    assert operator.read_verdict("report").endswith("no host has started it since")
+    assert operator.read_verdict("report").endswith("no host has recorded a start since")
     run_job(LONG)
     assert operator.read_states() == {"report": "ok"}
     operator.retire("report")

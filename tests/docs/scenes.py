@@ -157,6 +157,21 @@ def shards(terminal: Terminal) -> None:
     until(lambda: run("lessor ls").count("/shards/") == 3, "all shards to run")
 
 
+def work(terminal: Terminal) -> None:
+    server(terminal)
+    pool, done = terminal.enter_context(ThreadPoolExecutor(7)), threading.Event()
+    terminal.callback(done.set)
+    for count, holder in enumerate(("worker-1:4107", "worker-2:3920"), start=1):
+        client = terminal.enter_context(connect(holder))
+        options = {"capacity": 30, "ttl": 600, "settle": 0, "until": done}
+        pool.submit(client.spread, "feeds", range(200), lambda shard: shard.sleep(), **options)
+        until(lambda client=client, count=count: len(client.describe(("feeds", "members"))) == count, "it to join")
+    client = terminal.enter_context(connect())
+    client.singleton("report", overdue_after="1s")(lambda: None)()
+    for _ in range(15):
+        pool.submit(client.rate_limit("geocoder", 10, per="1h")(lambda: None))
+
+
 def marks(terminal: Terminal) -> None:
     server(terminal)
     with connect() as client:

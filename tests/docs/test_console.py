@@ -26,6 +26,8 @@ SCENES: dict[str, Scene] = {
     "$ lessor ls --marks": scenes.marks,
     "--marks --reason": scenes.marks,
     "$ lessor show --path webhook/": scenes.marks,
+    "$ lessor ls --work": scenes.work,
+    "$ lessor show feeds": scenes.work,
     "$ lessor ls --search shards": scenes.shards,
     "$ lessor ls\n": scenes.queue,
     "$ lessor show nightly-report": scenes.queue,

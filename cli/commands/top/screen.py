@@ -97,6 +97,8 @@ def _render_work(result: PollResult, limit: int | None) -> list["Table | str"]:
         ]
         for work in reading.work[:limit]
     ]
+    if more := len(reading.work) - len(rows):
+        rows.append([(f"{more} more", "dim"), "", "", ("see `lessor ls --work --all`", "dim")])
     parts: list[Table | str] = ["", _build_table("WORK KIND STATE DETAILS", rows, wraps_last=True)] if rows else []
     gaps: list[Row] = [[(printable(f"the reading of the work is incomplete: {gap}"), "yellow")] for gap in reading.gaps]
     return [*parts, _build_table("", gaps)] if gaps else parts

@@ -1,11 +1,15 @@
 """Decides whether a job is running often enough."""
 
 from collections.abc import Iterable
+from typing import Final
 
 from ....core.value import frozen
-from ....core.wire.results import MarkInfo
-from .job_record import JobRecord
+from ....core.wire.results import ClaimInfo, MarkInfo
+from .job_record import JobRecord, JobRun
 from .states import State
+
+RECORDING_MS: Final = 5_000
+"""How long a run has to record its start, which follows its grant and its marks by up to two seconds."""
 
 
 @frozen
@@ -14,6 +18,7 @@ class JobStatus:
 
     Attributes:
         unrecorded_by: who has started the job since without recording the run, if that is known.
+        is_unresponsive: the service has lost contact with the run that is in progress.
     """
 
     namespace: str
@@ -21,6 +26,7 @@ class JobStatus:
     record: JobRecord
     now_ms: int
     unrecorded_by: str = ""
+    is_unresponsive: bool = False
 
     @property
     def succeeded_ms(self) -> int | None:
@@ -42,9 +48,13 @@ class JobStatus:
         return State.FAILED if self.record.failures else State.OK
 
 
-def find_unrecorded_start(record: JobRecord, marks: Iterable[MarkInfo]) -> str:
-    """Return who has set one of a job's marks after its last recorded run, or "". A run's own are later too."""
+def find_unrecorded_start(record: JobRecord, traces: Iterable[MarkInfo | ClaimInfo], clock_ms: int) -> str:
+    """Return who has taken the job's lease, or set one of its marks, since its last recorded run, or ""."""
     runs = [run for run in (record.running, record.success, record.failure) if run is not None]
-    latest = max(runs, key=lambda run: run.token, default=None)
-    later = [mark for mark in marks if latest is None or (mark.token > latest.token and mark.holder != latest.holder)]
-    return max(later, key=lambda mark: mark.token).holder if later else ""
+    latest = max(runs, key=lambda run: run.token, default=JobRun("", 0, 0))
+    later = [  # a run's own marks have later tokens too
+        each
+        for each in traces
+        if each.token > latest.token and each.holder != latest.holder and clock_ms - each.since_ms >= RECORDING_MS
+    ]
+    return max(later, key=lambda each: each.token).holder if later else ""

@@ -22,6 +22,7 @@ class Cause(enum.StrEnum):
     UNRESPONSIVE = "unresponsive"
     CAPACITY = "capacity"
     STUCK = "stuck"
+    UNLISTED = "unlisted"
 
 
 @frozen
@@ -72,7 +73,10 @@ class Owner:
 
 @frozen
 class SpreadStatus:
-    """A spread at `clock_ms` on the lease clock. Of its `shards`, responsive replicas hold `owned`."""
+    """A spread at `clock_ms` on the lease clock. Of its `shards`, responsive replicas hold `owned`.
+
+    `is_listed` is false if it has replicas, but none has published its list.
+    """
 
     namespace: str
     path: tuple[str, ...]
@@ -82,6 +86,7 @@ class SpreadStatus:
     owned: int
     owners: tuple[Owner, ...]
     clock_ms: int
+    is_listed: bool
 
     @property
     def replicas(self) -> list[Owner]:
@@ -110,6 +115,7 @@ class SpreadJudge:
 
     def __init__(self) -> None:
         self._unowned_since_ms: dict[Key, int] = {}
+        self._unlisted_since_ms: int | None = None
 
     def judge(self, facts: SpreadFacts) -> SpreadStatus:
         # A replica that is unresponsive or leaving never updates its list.
@@ -122,6 +128,8 @@ class SpreadJudge:
         silent = {key for key, info in leases.items() if info.unresponsive_since_ms}
         unowned = listed - (holders.keys() - silent)
         is_stuck = self._remember(facts, unowned)
+        is_listed = not facts.members or not digests.keys().isdisjoint(facts.lists)
+        self._unlisted_since_ms = None if is_listed else min(self._unlisted_since_ms or facts.clock_ms, facts.clock_ms)
         cause = None
         if not silent.isdisjoint(listed):
             cause = Cause.UNRESPONSIVE
@@ -129,6 +137,8 @@ class SpreadJudge:
             cause = Cause.CAPACITY
         elif is_stuck:
             cause = Cause.STUCK
+        elif self._unlisted_since_ms is not None and facts.clock_ms - self._unlisted_since_ms >= PATIENCE_MS:
+            cause = Cause.UNLISTED
         owners = _list_owners(facts, loads, [info for key, info in leases.items() if key not in holders])
         if not facts.members:
             state = State.STOPPED
@@ -139,7 +149,9 @@ class SpreadJudge:
         else:
             state = State.MOVING if unowned or not digests.keys() <= facts.lists.keys() else State.OK
         owned = len(listed) - len(unowned)
-        return SpreadStatus(facts.namespace, facts.paths.root, state, cause, len(listed), owned, owners, facts.clock_ms)
+        return SpreadStatus(
+            facts.namespace, facts.paths.root, state, cause, len(listed), owned, owners, facts.clock_ms, is_listed
+        )
 
     def _remember(self, facts: SpreadFacts, unowned: frozenset[Key]) -> bool:
         """Return whether some shard had no owner long ago either, and none in any reading since."""

@@ -111,6 +111,18 @@ def test_only_a_reader_that_keeps_running_calls_a_blocked_shard_unowned(fleet):
     assert read(reader).state == "ok"
 
 
+def test_replicas_that_cannot_list_their_shards_are_reported(fleet):
+    fleet.start(1)[0].leave()
+    hold(fleet, PATHS.members, Mode.READ, MemberData(b"new-01", Phase.READY, 5, b"", 0).encode())
+    reader = make_reader(fleet)
+    fleet.run(1_000)
+    assert (read(reader).state, summarize(read(reader))) == ("moving", "no replica has listed its shards")
+    fleet.run(PATIENCE_MS)
+    assert read(reader).state == "unowned"
+    fleet.start(1)
+    assert read(reader).state != "unowned"
+
+
 def test_a_shard_that_is_seen_only_while_it_is_added_and_removed_is_not_stuck(fleet):
     processes, reader = sorted(fleet.start(2), key=lambda each: not each.is_planner), make_reader(fleet)
     processes[0].set_list(range(13))
