@@ -177,3 +177,4 @@ nav:
           - internals/decisions/0021-combined-limits.md
           - internals/decisions/0022-session-directory.md
           - internals/decisions/0023-spread.md
+          - internals/decisions/0024-work.md
