@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import lessor
+from lessor.client.shared.settings import KEY_VARIABLE
 
 from ..support.nodes import running_node
 from ..support.sockets import free_port
@@ -26,12 +27,11 @@ def _fixed_width(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(autouse=True)
 def _restore_key() -> Iterator[None]:
     """A command that runs in this process exports its --key, which later tests would then use."""
-    before = os.environ.get("LESSOR_KEY")
+    before = os.environ.get(KEY_VARIABLE)
     yield
-    if before is None:
-        os.environ.pop("LESSOR_KEY", None)
-    else:
-        os.environ["LESSOR_KEY"] = before
+    os.environ.pop(KEY_VARIABLE, None)
+    if before is not None:
+        os.environ[KEY_VARIABLE] = before
 
 
 @pytest.fixture
