@@ -16,6 +16,9 @@ from lessor.client.ops.doctor import consensus
 from lessor.client.ops.doctor.findings import run_checks
 from lessor.client.ops.doctor.model import GOOD, Finding, ProbeResult
 from lessor.client.ops.status import CLOSED_ERROR, UNREACHABLE_ERROR, ClusterStatus, Failure, NodeStatus, query_status
+from lessor.client.sansio.work.job_record import JobRecord
+from lessor.client.sansio.work.jobs import JobStatus
+from lessor.client.sansio.work.reading import Reading
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.diagnostics.conditions import FAULT, WARNING
@@ -518,3 +521,13 @@ def test_an_open_cluster_is_reported_without_failing(
     monkeypatch.setattr("lessor.cli.commands.doctor.probe_cluster", lambda *_, **__: found)
     result = run("doctor", "--strict")
     assert (result.code, "anyone" in result.out, "all is well" in result.out) == (exit_codes.OK, is_open, not is_open)
+
+
+def test_warnings_about_work_are_few_and_do_not_fail_even_with_strict(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    jobs = tuple(JobStatus("default", (f"job-{number}",), JobRecord(1, 1), now_ms=9) for number in range(30))
+    found = dataclasses.replace(probe(*map(status, ENDPOINTS)), work=Reading(jobs, ("a gap",)))
+    monkeypatch.setattr("lessor.cli.commands.doctor.probe_cluster", lambda *_, **__: found)
+    result = run("doctor", "--strict")
+    assert (result.code, result.out.splitlines()[-1].partition(";")[0]) == (exit_codes.OK, "0 faults, 12 warnings")

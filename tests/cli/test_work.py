@@ -60,8 +60,8 @@ def states(ask):
     return lambda: {each["name"]: each["state"] for each in ask("ls", "--work", "--json").json["work"]}
 
 
-def list_findings(ask, *flags):
-    result = ask("doctor", "--json", "--request-timeout", "60", *flags)
+def list_findings(ask):
+    result = ask("doctor", "--json", "--request-timeout", "60")
     return result.code, [(each["level"], each["text"]) for each in result.json["findings"] if each["check"] == "work"]
 
 
@@ -168,20 +168,20 @@ def test_a_limit_is_listed_while_calls_wait_for_it_and_a_semaphore_is_not(servic
 
 @pytest.mark.slow
 def test_doctor_warns_of_work_without_changing_its_exit_code(client, ask):
-    strict_code, findings = list_findings(ask, "--strict")
+    code_before, findings = list_findings(ask)
     assert findings == []
     record_job(client, "report", success=make_run(27))
     record_job(client, "fine", success=make_run(1))
     with spreading(client, "retired"):
         pass
     with spreading(client, capacity=3):
-        code, findings = list_findings(ask, "--strict")
+        code, findings = list_findings(ask)
     assert [(level, text.partition(":")[0]) for level, text in findings] == [
         ("warning", "the job 'report' in namespace 'default' is overdue"),
         ("warning", "the spread 'feeds' in namespace 'default' is unowned"),
         ("good", "1 spread without replicas"),
     ]
-    assert code == strict_code
+    assert code == code_before
 
 
 @pytest.mark.slow

@@ -191,6 +191,7 @@ def _lacks_capacity(facts: SpreadFacts, loads: Mapping[ReplicaId, int], unowned:
     """Return whether some list has more shards than the replicas that could help with it can run, and those are full.
 
     The lists are not added up, because while they change, they have more shards together than anyone wants to run.
+    A shard that is being removed then keeps its place in the plan, although its owner has dropped it.
     """
     takers: dict[bytes, list[MemberData]] = {}
     for member in facts.members:
@@ -198,8 +199,9 @@ def _lacks_capacity(facts: SpreadFacts, loads: Mapping[ReplicaId, int], unowned:
             takers.setdefault(member.data.list_digest, []).append(member.data)
     if not takers.keys() <= facts.lists.keys():
         return False
+    unplanned = {key for key in unowned if facts.plan.find_owner(key) is None}
     for digest in takers:
-        if not (keys := facts.lists[digest]).isdisjoint(unowned):
+        if not (keys := facts.lists[digest]).isdisjoint(unplanned):
             helpers = [data for other in takers if not keys.isdisjoint(facts.lists[other]) for data in takers[other]]
             are_full = all(loads.get(data.replica, 0) >= data.capacity for data in helpers)
             if are_full and sum(data.capacity for data in helpers) < len(keys):

@@ -80,6 +80,12 @@ def test_spare_capacity_does_not_help_shards_that_its_replica_does_not_list(flee
     assert summarize(read_once(fleet)) == "3 of 7 shards owned; the replicas that list the others are full"
 
 
+def test_a_list_that_is_replaced_as_a_whole_proves_no_lack_of_capacity(fleet):
+    fleet.start(3, capacity=4)[0].set_list(range(100, 112))
+    fleet.run(1_000)
+    assert read_once(fleet).state == "moving"
+
+
 def test_the_shards_of_an_unresponsive_replica_are_unowned_until_they_have_moved(fleet):
     fleet.start(3)[1].crash()
     spread = read_once(fleet)
