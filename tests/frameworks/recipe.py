@@ -180,3 +180,9 @@ def check_turns(recipe: Recipe, command: str, stopped: int, *, queued: bool = Tr
     third = recipe.find_process(recipe.wait_for_start(3))
     assert recipe.end_reasons() == ["released", "expired"]
     return third
+
+
+def start_django_project(site: Recipe) -> None:
+    """In the test process, `startproject` would configure Django without lessor's app, for all later tests."""
+    command = [sys.executable, "-m", "django", "startproject", "site_of_the_shop", str(site.folder)]
+    subprocess.run(command, check=True, timeout=SOON_S)

@@ -4,20 +4,19 @@ import subprocess
 from collections.abc import Callable
 
 import pytest
-from django.core.management import call_command
 
 import lessor
 
 from ..docs.manual import example
 from ..support.nodes import running_node
 from ..support.waiting import until
-from .recipe import SOON_S, Recipe, check_turns
+from .recipe import SOON_S, Recipe, check_turns, start_django_project
 
 
 @pytest.fixture
 def site(recipe: Callable[[str], Recipe]) -> Recipe:
     site = recipe("shop/management/commands/import_orders.py")
-    call_command("startproject", "site_of_the_shop", site.folder)
+    start_django_project(site)
     settings = site.folder / "site_of_the_shop/settings.py"
     settings.write_text(settings.read_text() + '\nINSTALLED_APPS += ["shop"]\n')
     return site

@@ -4,10 +4,9 @@ import re
 import signal
 
 import pytest
-from django.core.management import call_command
 
 from ..support.children import read_program
-from .recipe import SOON_S, VICTIM_TTL_S, with_ttl
+from .recipe import SOON_S, VICTIM_TTL_S, start_django_project, with_ttl
 
 DJANGO_MODELS = """
 from django.db import models
@@ -63,7 +62,7 @@ def run(site, command, *variables):
 @pytest.fixture
 def django_site(recipe):
     site = recipe("shop/accounts.py")
-    call_command("startproject", "site_of_the_shop", site.folder)
+    start_django_project(site)
     with (site.folder / "site_of_the_shop/settings.py").open("a") as settings:
         settings.write(f'INSTALLED_APPS = ["shop"]\n{(site.folder / "settings.py").read_text()}')
     site.write("site_of_the_shop/urls.py", "urlpatterns = []")
