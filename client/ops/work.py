@@ -137,8 +137,7 @@ def _summarize_spread(spread: SpreadStatus) -> str:
     if strangers := [each for each in spread.owners if each.data is None and each.is_responsive]:
         text += f"; {_quote(strangers[0].holder)} holds {strangers[0].load} but is not a replica"
     if reports := spread.failures:
-        count = sum(report.count for report in reports)
-        text += f"; {pluralize(count, 'handler')} failing, {describe_failures(reports[0], spread.clock_ms)}"
+        text += f"; {pluralize(spread.failing, 'handler')} failing, {describe_failures(reports[0], spread.clock_ms)}"
     return text
 
 
@@ -232,7 +231,7 @@ def _serialize_spread(spread: SpreadStatus) -> dict[str, Any]:
     return {
         "shards": spread.shards,
         "owned": spread.owned,
-        "failing": sum(report.count for report in spread.failures),
+        "failing": spread.failing,
         "cause": spread.cause and spread.cause.value,
         "replicas": list(map(serialize, spread.owners)),
     }

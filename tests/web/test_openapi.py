@@ -27,7 +27,7 @@ def walk(node: Any) -> Iterator[dict[str, Any]]:
 def test_the_spec_has_what_client_generators_need() -> None:
     nodes = list(walk(build_spec()))
     ids = [node["operationId"] for node in nodes if "responses" in node]
-    assert len(set(ids)) == len(ids) == 22
+    assert len(set(ids)) == len(ids) == 23
     for node in nodes:
         assert not isinstance(node.get("type"), list)
         assert node.get("format") == {"integer": "int64", "number": "double"}.get(node.get("type", ""))
@@ -62,4 +62,4 @@ def test_the_api_conforms_to_its_spec(service: str, tmp_path: Path, monkeypatch:
         command += [f"{name}={value}" for name, value in options.items()]
         result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
-    assert re.search(r"Tested: (20|21)\b", result.stdout)  # it may skip /api/openapi.json
+    assert re.search(r"Tested: (21|22)\b", result.stdout)  # it may skip /api/openapi.json

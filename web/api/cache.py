@@ -3,38 +3,45 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, Generic, TypeVar
+
+from starlette.requests import Request
 
 Json = dict[str, Any]
+T = TypeVar("T")
 
-Fetch = Callable[[], Awaitable[tuple[Json, float]]]
+Fetch = Callable[[], Awaitable[tuple[T, float]]]
 """Computes a response, and returns it along with the number of seconds for which it may be reused."""
 
 ENTRIES_MAX: Final = 64
 """Enough for the panels of several dashboards. The least recently used entry is evicted first."""
 
 
+def accepts_stale(request: Request) -> bool:
+    return "max-stale" in map(str.strip, request.headers.get("cache-control", "").lower().split(","))
+
+
 @dataclass(slots=True)
-class _Entry:
+class _Entry(Generic[T]):
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    value: Json = field(default_factory=dict)
+    value: T | None = None
     expires_at: float = 0.0
 
 
-class TtlCache:
+class TtlCache(Generic[T]):
     """Caches responses by key. Concurrent callers share one fetch."""
 
     def __init__(self) -> None:
-        self._entries: dict[str, _Entry] = {}
+        self._entries: dict[str, _Entry[T]] = {}
 
-    async def get(self, key: str, fetch: Fetch) -> Json:
+    async def get(self, key: str, fetch: Fetch[T]) -> T:
         """Return the cached value, refreshing it first if it has expired."""
         self._entries[key] = entry = self._entries.pop(key, None) or _Entry()
         if len(self._entries) > ENTRIES_MAX:
             del self._entries[next(iter(self._entries))]
         loop = asyncio.get_running_loop()
         async with entry.lock:
-            if loop.time() >= entry.expires_at:
+            if entry.value is None or loop.time() >= entry.expires_at:
                 entry.value, ttl_s = await fetch()
                 entry.expires_at = loop.time() + ttl_s
             return entry.value

@@ -21,8 +21,8 @@ from ...core.wire.inspection import SORT_ORDERS, Bound, ReadActivity, ReadTimeli
 from ...core.wire.results import SessionInfo
 from ..clients import ClientPool
 from ..errors import NotFound
-from .cache import Json, TtlCache
-from .requests import get_query_param, parse_target, parse_uint
+from .cache import Json, TtlCache, accepts_stale
+from .requests import get_query_param, parse_location, parse_uint
 from .timeline_views import serialize_activity, serialize_timeline
 from .views import (
     serialize_blockers,
@@ -57,24 +57,23 @@ class InspectionApi:
     """Serves the views. A request with `Cache-Control: max-stale` accepts a cached response."""
 
     def __init__(self, clients: ClientPool) -> None:
-        self.cache = TtlCache()
+        self.cache: TtlCache[Json] = TtlCache()
         self._clients = clients
         self._verdicts: Verdicts = {}
 
     def handler(self, view: View) -> Callable[[Request], Awaitable[Response]]:
         async def handle(request: Request) -> Response:
             request.state.lessor_namespace = self._clients.namespace
-            directives = request.headers.get("cache-control", "").lower().split(",")
-            accepts_stale = "max-stale" in map(str.strip, directives)
+            may_be_stale = accepts_stale(request)
 
             async def fetch() -> tuple[Json, float]:
                 async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
-                    inspector = Inspector(client, self._verdicts if accepts_stale else None)
+                    inspector = Inspector(client, self._verdicts if may_be_stale else None)
                     body, intervals = await view(request, inspector)
                 ttl_s = inspector.slices_scanned * CACHE_TTL_PER_SLICE_S + intervals * CACHE_TTL_PER_INTERVAL_S
                 return body, max(CACHE_TTL_MIN_S, ttl_s)
 
-            if accepts_stale:
+            if may_be_stale:
                 return JSONResponse(await self.cache.get(f"{request.scope['path']}?{request.query_params}", fetch))
             body, _ = await fetch()
             return JSONResponse(body)
@@ -222,11 +221,7 @@ def _parse_scope(request: Request) -> Scope:
 
 
 def _parse_location(request: Request) -> tuple[str, tuple[str, ...]]:
-    """Return the namespace and the path. If neither is given, the namespace is "", which selects all of them."""
-    namespace, path = parse_target(request, request.state.lessor_namespace)
-    if not namespace:
-        raise BadRequest("a namespace must not be empty")
-    return namespace if path or "namespace" in request.query_params else "", path or ()
+    return parse_location(request, request.state.lessor_namespace)
 
 
 def _get_limit(request: Request, default: int, maximum: int) -> int:

@@ -234,6 +234,43 @@ SCHEMAS: Final[dict[str, Schema]] = {
         endpoint=_nullable(STRING),
         condition=_nullable(STRING),
     ),
+    "Run": _object(holder=STRING, started_ago=NUMBER, took=_nullable(NUMBER), error=_nullable(STRING)),
+    "Replica": _object(
+        holder=STRING,
+        state=STRING,
+        shards=INTEGER,
+        capacity=_nullable(INTEGER),
+        failing=_nullable(INTEGER),
+        example=_nullable(_object(shard=PATH, error=_nullable(STRING), failing_for=NUMBER)),
+    ),
+    "Work": _object(
+        kind=STRING,
+        **NAME_FIELDS,
+        state=STRING,
+        needs_attention=BOOLEAN,
+        details=STRING,
+        remedy=_nullable(STRING),
+        retire=_nullable(STRING),
+        job=_nullable(
+            _object(
+                overdue_after=NUMBER,
+                overdue_in=NUMBER,
+                failures=INTEGER,
+                **dict.fromkeys(("running", "last_success", "last_failure"), _nullable(_ref("Run"))),
+            )
+        ),
+        spread=_nullable(
+            _object(
+                shards=INTEGER,
+                owned=INTEGER,
+                failing=INTEGER,
+                cause=_nullable(STRING),
+                replicas=_array(_ref("Replica")),
+            )
+        ),
+        limit=_nullable(_object(limit=INTEGER, used=INTEGER, waiting=INTEGER, longest=NUMBER)),
+    ),
+    "Reading": _object(work=_array(_ref("Work")), complete=BOOLEAN, gaps=_array(STRING), age=NUMBER),
     "Diagnosis": _object(healthy=BOOLEAN, faults=INTEGER, warnings=INTEGER, findings=_array(_ref("Finding"))),
     "Name": _object(
         name=STRING,
@@ -413,6 +450,10 @@ DESCRIPTIONS: Final = {
         "locks (`.ready`, `.idempotency/N`, `lessor-adopt/ID` and the records in `lessor-web`), unless `namespace`, "
         "`name`, `path` or `search` names them. They also omit the replicas of a spread that queue for its "
         "planner's lock `NAME/plan`, unless `path` or `search` spells out that lock."
+    ),
+    "listWork": (
+        "The list comes from the server's latest reading. A single name is read anew, unless the request has "
+        "`Cache-Control: max-stale`."
     ),
     "acquireLease": (
         "If `name` has a slash, the response has `warnings`, because that name is not the path that it resembles."
@@ -623,6 +664,14 @@ def build_spec() -> Schema:
             "/api/namespaces": {
                 "get": _operation(
                     "listNamespaces", "List namespaces.", "Namespaces", query=_listing_params("namespaces", "name")
+                )
+            },
+            "/api/work": {
+                "get": _operation(
+                    "listWork",
+                    "List the spreads, jobs and throttling rate limits, like `lessor ls --work --all`.",
+                    "Reading",
+                    query=(NAMESPACE_PARAM, NAME_PARAM, PATH_PARAM),
                 )
             },
             "/api/doctor": {"get": _operation("diagnose", "Diagnose the cluster, like `lessor doctor`.", "Diagnosis")},

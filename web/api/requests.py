@@ -113,6 +113,14 @@ def parse_target(request: Request, default_namespace: str) -> tuple[str, tuple[s
     return get_query_param(request, "namespace", default_namespace), tuple(names or path) or None
 
 
+def parse_location(request: Request, default_namespace: str) -> tuple[str, tuple[str, ...]]:
+    """Return the namespace and the path. If neither is given, the namespace is "", which selects all of them."""
+    namespace, path = parse_target(request, default_namespace)
+    if not namespace:
+        raise BadRequest("a namespace must not be empty")
+    return namespace if path or "namespace" in request.query_params else "", path or ()
+
+
 def get_query_param(request: Request, name: str, default: str) -> str:
     """Return a single-valued query parameter. It may be repeated only with the same value."""
     values = request.query_params.getlist(name) or [default]

@@ -36,6 +36,7 @@ from .requests import (
 )
 from .tokens import LeasesByToken
 from .views import serialize_lease, serialize_name, serialize_node
+from .work import WorkApi
 
 READY_TIMEOUT_S: Final = 2.0
 """How long a readiness check waits for the nodes. That is enough for an election."""
@@ -57,7 +58,7 @@ Handler = Callable[[Request], Awaitable[Response]]
 
 
 class HttpApi:
-    """The `/api` routes. Any `lessor web` process can serve a lease acquired through another."""
+    """The `/api` routes and `/metrics`. Any `lessor web` process can serve a lease acquired through another."""
 
     def __init__(self, clients: ClientPool) -> None:
         self._clients = clients
@@ -66,7 +67,8 @@ class HttpApi:
         self._leases = LeasesByToken(clients)
         self._stopping = asyncio.Event()
         self._inspection = inspection.InspectionApi(clients)
-        self._health_cache = TtlCache()
+        self._work = WorkApi(clients)
+        self._health_cache: TtlCache[Json] = TtlCache()
 
     @property
     def routes(self) -> list[BaseRoute]:
@@ -89,9 +91,11 @@ class HttpApi:
             "/api/marks": {"GET": view(inspection.list_marks)},
             "/api/semaphores": {"GET": view(inspection.list_semaphores)},
             "/api/namespaces": {"GET": view(inspection.list_namespaces)},
+            "/api/work": {"GET": self._work.list_work},
             "/api/doctor": {"GET": self.get_doctor},
             "/api/events": {"GET": self.streams.subscribe},
             "/api/openapi.json": {"GET": self.get_openapi},
+            "/metrics": {"GET": self._work.scrape},
         }
         # One route per path, so that a 405 response lists all the methods that the path supports.
         return [Route(path, _make_endpoint(handlers), methods=list(handlers)) for path, handlers in paths.items()]
@@ -99,6 +103,7 @@ class HttpApi:
     async def stop(self) -> None:
         """End the waits and the event streams, and refuse new ones. Renewals and releases are still served."""
         self._stopping.set()
+        await self._work.monitor.stop()
         await self.streams.stop()
         await self._idempotent.stop()
 

@@ -98,6 +98,10 @@ class SpreadStatus:
         reports = [owner.failures for owner in self.owners if owner.is_responsive]
         return sorted([each for each in reports if each is not None and each.count], key=lambda each: each.since_ms)
 
+    @property
+    def failing(self) -> int:
+        return sum(report.count for report in self.failures)
+
 
 def parse_members(claims: Iterable[ClaimInfo], paths: Paths) -> list[Member]:
     """Return the replicas among these claims, oldest first. One that has joined again counts once."""
