@@ -1,4 +1,5 @@
-# Alert rules for Prometheus: name this file under `rule_files`. The job that scrapes the nodes is named `lessor`.
+# Alert rules for Prometheus: name this file under `rule_files`. The job that scrapes the nodes is named `lessor`, and
+# the one that scrapes `lessor web`, if any, `lessor-work`.
 
 groups:
   - name: lessor
@@ -122,3 +123,52 @@ groups:
           description: >-
             Their holders crashed or could not renew in time, or the leases were broken. Raise the threshold if your
             applications let leases expire on purpose.
+
+  # These rules need the metrics of `lessor web`. Without it, they never fire.
+  - name: lessor-work
+    rules:
+      # The average rides out failed scrapes, and the good moments of a crash loop. The second half keeps a firing alert
+      # alive while there is no news of its work, until a complete reading shows that the work has been retired.
+      - alert: LessorWorkNotRunning
+        expr: >-
+          min by (job, kind, lessor_namespace, name) (avg_over_time(lessor_work_healthy[3m])) <= 0.5
+          or (
+            max by (job, kind, lessor_namespace, name) (ALERTS{alertname="LessorWorkNotRunning", alertstate="firing"})
+            unless on (job, kind, lessor_namespace, name) lessor_work_healthy
+            unless on (job) lessor_work_reading_complete == 1
+            and on (job) (up or last_over_time(lessor_work_reading_complete[1d]))
+          )
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The {{ $labels.kind }} {{ $labels.name }} in the namespace {{ $labels.lessor_namespace }}
+            {{ if eq $labels.kind "job" }}is overdue{{ else }}has shards that are not running{{ end }}.
+          # The replacement keeps a name from ending its quotes in a shell.
+          description: >-
+            This command gives the cause, and says how to cure it or to retire the {{ $labels.kind }}:
+            lessor show --namespace='{{ reReplaceAll `['\\]` `'\$0'` $labels.lessor_namespace }}'
+            --path '/{{ reReplaceAll `['\\]` `'\$0'` $labels.name }}'
+
+      - alert: LessorWorkUnknown
+        expr: >-
+          last_over_time(lessor_work_reading_age_seconds[3m]) > 180
+          or last_over_time(lessor_work_reading_complete[3m]) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no recent and complete reading of the jobs and spreads."
+          description: Some of them may have stopped without an alert. The log of `lessor web` gives the reason.
+
+      # An exporter is expected if its job is named lessor-work, or has had one in the last day.
+      - alert: LessorWorkExporterDown
+        expr: >-
+          group by (job) (up{job="lessor-work"} or last_over_time(lessor_work_reading_complete[1d]))
+          unless on (job) lessor_work_reading_complete
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus gets no metrics from `lessor web` for its job {{ $labels.job }}."
+          description: >-
+            Jobs and spreads may have stopped without an alert. Start `lessor web`, or look at Prometheus's page of
+            targets: status 401 means a wrong access token, and 403 means that --origin lacks the target's name.

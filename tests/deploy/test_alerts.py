@@ -55,23 +55,124 @@ def scenario(changes, *alerts):
     for series, values in (HEALTHY | changes).items():
         name, _, label = series.partition(" ")
         inputs.append({"series": f'{name}{{job="lessor",instance="h1",{label}}}', "values": values})
-    check = {
+    firing = {
         "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
         "eval_time": "30m",
         "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts],
     }
-    return {"name": str(changes), "interval": "1m", "input_series": inputs, "promql_expr_test": [check]}
+    return {"name": str(changes), "interval": "1m", "input_series": inputs, "promql_expr_test": [firing]}
+
+
+WORK, UNKNOWN, DOWN = "LessorWorkNotRunning", "LessorWorkUnknown", "LessorWorkExporterDown"
+STORIES = {
+    # Each character is one minute. The exporter reports the work as healthy (+) or not (-), or has a complete reading
+    # without it (.) or an incomplete one (?). It fails a scrape (x), is no target ( ), or repeats an old reading (=).
+    # Below, # means that the alert must be firing, _ that it must not, and a space allows either.
+    "healthy": ("+" * 30, {}),
+    "no exporter": (" " * 30, {}),
+    "a fault and its cure": (
+        "+++------------++++++",
+        {WORK: "________  #####   ___"},
+    ),
+    "a short fault": ("+++----++++++++", {}),
+    "a deploy with gaps": ("+++-++-++-+++-++-++-+++", {}),
+    "a crash loop": (
+        "+++---+---+---+---+---+",
+        {WORK: "________  #############"},
+    ),
+    "a retirement": (
+        "----------.......",
+        {WORK: "_____ ####    ___"},
+    ),
+    "scrapes that keep failing": (
+        "--x--x--x--x--x--x--",
+        {WORK: "_____ ##############"},
+    ),
+    "an exporter that dies and restarts": (
+        "--------xxxxxxxxxxxxxxx?----+++++",
+        {WORK: "_____ ######################   __",
+         DOWN: "__________ ############__________"},
+    ),
+    "a target that disappears": (
+        "--------               -----",
+        {WORK: "_____ ######################",
+         DOWN: "__________ ############_____"},
+    ),
+    "an outage of the service": (
+        "--------===============----",
+        {WORK: "_____ #####################",
+         UNKNOWN: "_______________  ######____"},
+    ),
+    "an outage of the service with healthy work": (
+        "+++===============+++",
+        {UNKNOWN: "__________  ######___"},
+    ),
+    "incomplete readings": (
+        "--------????????x?????....",
+        {WORK: "_____ ################____",
+         UNKNOWN: "_____________ ########____"},
+    ),
+    "an exporter that has never been reached": (
+        "xxxxxxxx",
+        {DOWN: "__ #####"},
+    ),
+}  # fmt: skip
+
+
+def tell(name, story, expected, job="lessor-work"):
+    """Convert a story to a test for promtool."""
+    samples, reading, age = [], {}, 0
+    for char in story:
+        age = age + 60 if char == "=" else 10
+        if char != "=":
+            reading = {"lessor_work_reading_complete": int(char != "?")} if char in "+-.?" else {}
+            reading |= {"lessor_work_healthy": int(char == "+")} if char in "+-" else {}
+        samples.append(reading | ({"lessor_work_reading_age_seconds": age} if reading else {}))
+        samples[-1] |= {} if char == " " else {"up": int(char != "x")}
+    inputs = []
+    for metric in sorted({metric for sample in samples for metric in sample}):
+        labels = 'kind="spread",lessor_namespace="shop",name="feeds"' if metric == "lessor_work_healthy" else ""
+        values = " ".join(str(sample.get(metric, "stale")) for sample in samples)
+        inputs.append({"series": f'{metric}{{job="{job}",instance="web1",{labels}}}', "values": values})
+    checks = [
+        {
+            "expr": f'count(ALERTS{{alertname="{alert}",alertstate="firing"}})',
+            "eval_time": f"{minute}m",
+            "exp_samples": [{"labels": "{}", "value": 1}] if char == "#" else [],
+        }
+        for alert in (WORK, UNKNOWN, DOWN)
+        for minute, (char, _) in enumerate(zip(expected.get(alert, "_" * len(story)), story, strict=True))
+        if char != " "
+    ]
+    return {"name": name, "interval": "1m", "input_series": inputs, "promql_expr_test": checks}
 
 
 def test_every_rule_has_a_scenario():
-    rules = yaml.safe_load(RULES.read_text(encoding="utf-8"))["groups"][0]["rules"]
-    assert {rule["alert"] for rule in rules} == {alert for alert, _, _ in TROUBLES}
+    groups = yaml.safe_load(RULES.read_text(encoding="utf-8"))["groups"]
+    tested = {alert for alert, _, _ in TROUBLES} | {alert for _, alerts in STORIES.values() for alert in alerts}
+    assert {rule["alert"] for group in groups for rule in group["rules"]} == tested
 
 
 @pytest.mark.deep
-@pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")
 def test_each_trouble_fires_exactly_its_alert(tmp_path):
-    tests = [scenario({}), *(scenario({series: values}, alert) for alert, series, values in TROUBLES)]
+    check(tmp_path, [scenario({}), *(scenario({series: values}, alert) for alert, series, values in TROUBLES)])
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("name", STORIES)
+def test_silence_never_looks_like_running_work(tmp_path, name):
+    check(tmp_path, [tell(name, *STORIES[name])])
+
+
+@pytest.mark.deep
+def test_an_exporter_that_has_been_reached_may_have_any_job(tmp_path):
+    names = ("an exporter that dies and restarts", "a target that disappears")
+    check(tmp_path, [tell(name, *STORIES[name], job="shop/locks") for name in names])
+
+
+def check(tmp_path, tests):
+    if not shutil.which("promtool"):
+        pytest.skip("promtool is not installed")
     file = tmp_path / "tests.yml"
     file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": tests}))
     done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
