@@ -33,7 +33,7 @@ Samples = dict[str, float]
 """Sample values, keyed by metric name and labels."""
 
 FAMILY = re.compile(r"^# HELP (lessor_\S+) (.*)\n# TYPE \1 (\w+)$", re.MULTILINE)
-DOCUMENTED = page_with("| reason |").text
+DOCUMENTED = page_with("| reason |").text.partition("## Work metrics")[0]
 LABELLED = re.compile(r"(\w+){(\w+)=")
 
 DASHBOARD = json.loads((ROOT / "examples/monitoring/dashboard.json").read_text(encoding="utf-8"))

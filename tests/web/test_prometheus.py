@@ -1,0 +1,99 @@
+"""Follows the manual's setup of the alert with a real Prometheus, whose rules count seconds instead of minutes."""
+
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import pytest
+import yaml
+
+import lessor
+
+from ..cli.test_work_in_service import replica
+from ..docs.manual import page_with
+from ..support.nodes import running_node
+from ..support.project import ROOT
+from ..support.sockets import HOST, free_port
+from ..support.waiting import until
+from .conftest import WebClient
+
+pytestmark = [
+    pytest.mark.deep,
+    pytest.mark.skipif(not shutil.which("prometheus"), reason="Prometheus is not installed"),
+]
+
+SETUP, CONFIG = re.findall(r"```\w+\n(.*?)```", page_with("## Alerting").text.partition("## Alerting")[2], re.DOTALL)[
+    :2
+]
+NAMESPACE = "it's \\"
+JOB = ("-a/b", "'; touch hacked; '\"<i>$(touch hacked)\u2028\\")
+
+
+@contextmanager
+def running(script, **options):
+    with subprocess.Popen(["sh", "-ec", script], start_new_session=True, **options) as process:
+        try:
+            yield
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def configure_prometheus(directory, port):
+    rules = (ROOT / "examples/monitoring/alerts.yml").read_text(encoding="utf-8")
+    (directory / "alerts.yml").write_text(re.sub(r"(\[\d+|for: \d+)m", r"\1s", rules), encoding="utf-8")
+    config = yaml.safe_load(CONFIG.replace("web1:9009", f"{HOST}:{port}"))
+    config["global"] = {"scrape_interval": "500ms", "evaluation_interval": "500ms"}
+    (directory / "prometheus.yml").write_text(json.dumps(config))
+
+
+def test_the_alert_names_a_command_that_leads_to_its_end(tmp_path):
+    web, prometheus = WebClient(free_port()), WebClient(free_port())
+
+    def list_alerts():
+        with suppress(OSError, ValueError):  # Prometheus is starting
+            alerts = json.loads(prometheus.request("GET", "/api/v1/alerts")[2])["data"]["alerts"]
+            firing = [each for each in alerts if each["state"] == "firing"]
+            return {each["labels"].get("kind", each["labels"]["alertname"]): each["annotations"] for each in firing}
+        return {}
+
+    def wait_for(*expected):
+        names = {"LessorHasNoLeader", *expected}  # nothing scrapes the node
+        return until(lambda: (alerts := list_alerts()).keys() == names and alerts, f"{names} fire", interval=0.2)
+
+    with ExitStack() as stack:
+        node = stack.enter_context(running_node(secure=True))
+        client = stack.enter_context(lessor.connect(node.endpoints, NAMESPACE, key=node.key))
+        path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
+        settings = {"PATH": path, "LESSOR_ENDPOINTS": node.endpoints, "LESSOR_KEY": str(node.key)}
+        shell = {"cwd": tmp_path, "env": os.environ | settings}
+
+        def run(text):
+            command = text[text.index("lessor ") :].split("\n")[0]
+            return subprocess.run(["bash", "-c", command], capture_output=True, text=True, check=False, **shell).stdout
+
+        client.singleton(JOB, overdue_after="200ms", ttl=600)(lambda: None)()
+        stack.enter_context(replica(client, capacity=3))
+        stack.enter_context(running(SETUP.replace("--host '*'", f"--port {web.port}"), **shell))
+        configure_prometheus(tmp_path, web.port)
+        flags = f"--config.file=prometheus.yml --storage.tsdb.path=data --web.listen-address={prometheus.address}"
+        stack.enter_context(running(f"exec prometheus {flags}", **shell))
+
+        alerts = wait_for("job", "spread")
+        token = {"Authorization": f"Bearer {(tmp_path / 'web.token').read_text().strip()}"}
+        statuses = [web.request("GET", "/metrics", None, token | {"Host": f"{name}:9009"})[0] for name in ("web1", "x")]
+        assert statuses == [200, 403]
+
+        assert "add replicas" in run(alerts["spread"]["description"])
+        shown = run(alerts["job"]["description"])
+        assert "check that the scheduler still starts it" in shown
+        run(shown.partition("then use: ")[2])
+        stack.enter_context(replica(client, capacity=3))
+        wait_for()
+        assert not (tmp_path / "hacked").exists()

@@ -1,0 +1,224 @@
+"""`/api/work` and `/metrics` report the work from one series of readings, and never pass silence off as good news."""
+
+import asyncio
+import shlex
+import sys
+import threading
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+import lessor
+import lessor.web.work
+from lessor.client.aio.work_reader import WorkReader
+from lessor.client.errors import Unavailable
+from lessor.web.api import work as work_api
+from lessor.web.work import monitor
+
+from ..cli.commands import run_main
+from ..cli.test_work import make_run, record_job, spreading
+from ..docs.manual import page_with
+from ..support.nodes import running_node
+from ..support.waiting import until
+from .conftest import run_app
+from .helpers import call_api
+
+COMPLETE, AGE = ("lessor_work_reading_complete",), ("lessor_work_reading_age_seconds",)
+
+
+@pytest.fixture(autouse=True)
+def _eager(monkeypatch):
+    monkeypatch.setattr(monitor, "PAUSE_MIN_S", 0.02)
+    monkeypatch.setattr(monitor, "PAUSE_MAX_S", 0.02)
+    monkeypatch.setattr(work_api, "FIRST_READING_S", 60)
+
+
+@pytest.fixture
+def service():
+    with running_node() as node:
+        yield node.endpoints
+
+
+@pytest.fixture
+def client(service):
+    with lessor.connect(service) as client:
+        yield client
+
+
+@pytest.fixture
+def web(service):
+    with run_app(service) as web:
+        yield web
+
+
+class Readings:
+    """Counts the readings of all the work, and makes them hang or fail."""
+
+    def __init__(self):
+        self.count, self.error, self.may_finish = 0, None, threading.Event()
+        self.may_finish.set()
+
+
+@pytest.fixture
+def readings(monkeypatch):
+    control, real = Readings(), WorkReader.read
+
+    async def read(reader, seconds):
+        control.count += 1
+        while not control.may_finish.is_set():
+            await asyncio.to_thread(control.may_finish.wait, 0.05)
+        if control.error is not None:
+            raise control.error
+        return await real(reader, seconds)
+
+    monkeypatch.setattr(WorkReader, "read", read)
+    return control
+
+
+def scrape(web):
+    """Return the samples by their name and their labels' values, which are sorted by label."""
+    status, _, body = web.request("GET", "/metrics")
+    assert status == 200
+    samples = [sample for family in text_string_to_metric_families(body.decode()) for sample in family.samples]
+    values = {(each.name, *[value for _, value in sorted(each.labels.items())]): each.value for each in samples}
+    assert len(values) == len(samples)
+    return values
+
+
+def scrape_reading(web):
+    return until(lambda: (samples := scrape(web))[COMPLETE] and samples, "the first reading has finished")
+
+
+def test_the_routes_give_the_verdicts_of_the_command_line(service, client, web, capfd):
+    record_job(client, "report", success=(run := make_run(27)))
+    record_job(client, "backup", success=make_run(1))
+    with spreading(client, capacity=3):
+        listed = call_api(web, "GET", "/api/work")
+        samples = scrape(web)
+        expected = run_main(capfd, "ls", "--work", "--json", "--endpoints", service).json["work"]
+        (shown,) = call_api(web, "GET", "/api/work?name=feeds")["work"]
+    assert (listed["complete"], listed["gaps"], listed["work"][1]) == (True, [], shown)
+    assert [(each["name"], each["state"]) for each in listed["work"]] == [
+        ("report", "overdue"),
+        ("feeds", "unowned"),
+        ("backup", "ok"),
+    ]
+    assert [each.keys() - {"retire"} for each in listed["work"]] == [each.keys() for each in expected]
+    assert [each["remedy"] for each in listed["work"]] == [each["remedy"] for each in expected]
+    assert samples.items() >= {
+        ("lessor_work_healthy", "job", "default", "report"): 0,
+        ("lessor_work_healthy", "job", "default", "backup"): 1,
+        ("lessor_work_healthy", "spread", "default", "feeds"): 0,
+        ("lessor_job_last_success_timestamp_seconds", "default", "report"): (run.started_ms + run.took_ms) / 1000,
+        ("lessor_spread_shards", "default", "feeds"): 4,
+        ("lessor_spread_shards_owned", "default", "feeds"): 3,
+        ("lessor_spread_shards_failing", "default", "feeds"): 0,
+    }.items()  # fmt: skip
+
+
+def test_work_is_selected_and_retired_by_its_namespace(service, client, web, capfd):
+    with lessor.connect(service, "shop") as shop:
+        for each in (client, shop):
+            record_job(each, "report")
+    (work,) = call_api(web, "GET", "/api/work?namespace=shop")["work"]
+    assert run_main(capfd, *shlex.split(work["retire"])[1:], "--endpoints", service).code == 0
+    until(lambda: len(call_api(web, "GET", "/api/work")["work"]) == 1, "the retired job has gone")
+    assert [key[2] for key in scrape(web) if key[0] == "lessor_work_healthy"] == ["default"]
+    assert call_api(web, "GET", "/api/work?namespace=%0A", expected_status=400)["code"] == "bad_request"
+
+
+def test_every_name_has_series_of_its_own(client, web):
+    names = ["a/b", ("a", "b"), "a\\/b", "/a/b", '"} 1', "<b>'\\n", "line\u2028break", "naïve"]
+    for name in names:
+        client.singleton(name, overdue_after="1h")(lambda: None)()
+    labels = {key[3] for key in scrape_reading(web) if key[0] == "lessor_work_healthy"}
+    assert labels == {r"a\/b", "a/b", r"a\\\/b", r"\/a\/b", '"} 1', r"<b>'\\n", "line\u2028break", "naïve"}
+
+
+def test_a_scrape_never_waits_for_a_reading(client, web, readings, monkeypatch):
+    record_job(client, "report")
+    readings.may_finish.clear()
+    samples = scrape(web)
+    assert (samples.keys(), samples[COMPLETE]) == ({COMPLETE, AGE}, 0)
+    until(lambda: scrape(web)[AGE] > samples[AGE], "the missing reading ages")
+    monkeypatch.setattr(work_api, "FIRST_READING_S", 0)
+    assert call_api(web, "GET", "/api/work")["complete"] is False
+    readings.may_finish.set()
+    assert len(scrape_reading(web)) == 4
+
+
+@pytest.mark.parametrize(
+    ("error", "status"), [(Unavailable("no leader", indefinite=False), 504), (RuntimeError("a bug"), 500)]
+)
+def test_the_last_reading_outlasts_a_failure_and_shows_its_age(client, web, readings, caplog, error, status):
+    record_job(client, "report")
+    before = scrape_reading(web)
+    readings.error = error
+    until(lambda: web.request("GET", "/api/work")[0] == status, "the list reports the failure")
+    age, count = scrape(web)[AGE], readings.count
+    until(lambda: readings.count > count + 2, "the reading is retried")
+    assert scrape(web)[AGE] > age
+    assert scrape(web) | {AGE: 0} == before | {AGE: 0}
+    assert caplog.text.count("cannot read the work") == 1
+    readings.error = None
+    until(lambda: web.request("GET", "/api/work")[0] == 200, "the readings resume")
+
+
+def test_an_incomplete_reading_says_so(client, web, monkeypatch, caplog):
+    monkeypatch.setattr("lessor.client.aio.work_reader.WORK_MAX", 1)
+    for name in ("a", "b"):
+        record_job(client, name)
+    listed = call_api(web, "GET", "/api/work")
+    assert (listed["complete"], listed["gaps"]) == (False, ["only 1 jobs and spreads are read"])
+    assert scrape(web)[COMPLETE] == 0
+    assert caplog.text.count("incomplete: only 1 jobs") == 1
+
+
+def test_nothing_is_read_while_nobody_watches(client, web, readings, monkeypatch):
+    record_job(client, "report")
+    for path in ("/api/overview", "/api/work?name=report"):
+        assert web.request("GET", path, headers={"Cache-Control": "max-stale"})[0] == 200
+    assert readings.count == 0
+
+    ended, run = threading.Event(), monitor.WorkMonitor._run
+
+    async def run_and_report(*arguments):
+        await run(*arguments)
+        ended.set()
+
+    monkeypatch.setattr(monitor.WorkMonitor, "_run", run_and_report)
+    scrape_reading(web)
+    with monkeypatch.context() as patch:
+        patch.setattr(monitor, "IDLE_S", 0)
+        until(ended.is_set, "the readings stop")
+    assert scrape(web)[COMPLETE] == 0  # and not a reading from the last time that somebody looked
+    scrape_reading(web)
+
+
+def test_the_routes_need_the_token(service, readings):
+    token = "t" * 32
+    with run_app(service, access_token=token, path_prefix="/locks") as web:
+        paths = ("/locks/metrics", "/locks/api/work")
+        assert [web.request("GET", path)[0] for path in paths] == [401, 401]
+        assert readings.count == 0
+        assert [web.request("GET", path, None, {"Authorization": f"Bearer {token}"})[0] for path in paths] == [200, 200]
+
+
+def test_only_the_metrics_need_prometheus_client(service, monkeypatch):
+    for name in [name for name in sys.modules if name.startswith("prometheus_client")]:
+        monkeypatch.setitem(sys.modules, name, None)
+    monkeypatch.delitem(sys.modules, "lessor.web.work.metrics", raising=False)
+    monkeypatch.delattr(lessor.web.work, "metrics", raising=False)
+    with run_app(service) as web:
+        status, _, body = web.request("GET", "/metrics")
+        assert (status, b"prometheus-client" in body) == (501, True)
+        assert call_api(web, "GET", "/api/work")["complete"]
+
+
+def test_the_documented_metrics_are_those_served(web):
+    families = text_string_to_metric_families(web.request("GET", "/metrics")[2].decode())
+    table = page_with("| reason |").text.partition("## Work metrics")[2]
+    rows = [line for line in table.splitlines() if line.startswith("| `lessor_")]
+    assert [row.replace("` by kind", "`") for row in rows] == [
+        f"| `{family.name}` | {family.type} | {family.documentation} |" for family in families
+    ]
