@@ -130,6 +130,15 @@ def _collect_cluster_metrics(summary: Summary, stats: Statistics) -> Iterator[Me
     yield _gauge("waiting", "Requests waiting for a lease.", summary.waiting)
     yield _histogram("queue_ahead", "Number of requests ahead of a request when it is queued.", stats.queue_positions)
     yield _duration_histogram("wait", "Time from a lease request to its grant.", stats.waits_ms)
+    yield _duration_histogram(
+        "rate_limit_wait", "Time from a request for a rate limit's permits to their grant.", stats.permit_waits_ms
+    )
+    yield _counter(
+        "rate_limit_refusals",
+        "Calls that a rate limit refused, at once or after their timeout. "
+        "Refusals that a client repeats by itself are not counted.",
+        stats.permit_refusals,
+    )
     yield _duration_histogram("hold", "How long leases were held.", stats.holds_ms)
     yield _duration_histogram(
         "expiry_lateness", "Delay between a lease or session deadline and the actual expiry.", stats.lateness_ms

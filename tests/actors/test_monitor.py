@@ -125,6 +125,10 @@ def test_every_metric_changes_with_use(ready_node: tuple[Node, Monitor], monkeyp
     with lessor.connect(node.endpoints) as client, lessor.connect(node.endpoints) as other:
         client.acquire("short", ttl=0.1, detached=True, auto_renew=False)
         client.once("y", keep="1h")(lambda: None)()
+        limited = client.rate_limit("z", 1, per="1h", timeout=0)(lambda: None)
+        limited()
+        with pytest.raises(lessor.AcquireTimeout):
+            limited()
         held = client.acquire("x", ttl=60)
         waiting = threading.Thread(target=other.acquire, args=("x",), kwargs={"ttl": 60})
         waiting.start()
@@ -132,6 +136,25 @@ def test_every_metric_changes_with_use(ready_node: tuple[Node, Monitor], monkeyp
         held.release()
         waiting.join()
     assert samples(monitor).keys() == series, "no use of a node may add time series, which Prometheus keeps for long"
+
+
+@pytest.mark.slow
+def test_each_call_of_a_rate_limit_is_counted_once(ready_node: tuple[Node, Monitor]) -> None:
+    node, monitor = ready_node
+    with lessor.connect(node.endpoints) as client:
+
+        def call(timeout: float) -> None:
+            with client.rate_limit("a", 1, per="1h", timeout=timeout) & client.rate_limit("b", 1, per="1h"):
+                pass
+
+        call(0)
+        for timeout in (0, 0.05):
+            with pytest.raises(lessor.AcquireTimeout):
+                call(timeout)
+    values = samples(monitor)
+    assert values["lessor_rate_limit_wait_seconds_count"] == 1
+    assert values["lessor_rate_limit_refusals_total"] == 2
+    assert values["lessor_wait_seconds_count"] == 0
 
 
 @pytest.mark.slow

@@ -47,6 +47,7 @@ class MarkCommands:
         if operation.once and (mark := self._marks.find_blocker(operation.namespace, operation.resources)):
             return ClaimStatus(0, GONE, mark.token, mark.ends_at_ms, 0, cause=causes.ALREADY_MARKED)
         if self._scheduler.permits.is_throttled(operation):
+            self._context.stats.permit_refusals += 1
             return self._throttle(operation)
         if (refusal := self._check_count(operation)) is not None:
             return refusal
@@ -74,6 +75,7 @@ class MarkCommands:
         if not claim.wants_permit:
             return self._check_names(claim) or self._set(claim)
         if self._scheduler.permits.can_have_permit(claim, claim.claim):
+            self._context.stats.permit_waits_ms.observe(0)
             return self._set(claim)
         return self._scheduler.enqueue(claim, operation.wait_ms)
 

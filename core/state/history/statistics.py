@@ -50,7 +50,14 @@ class Statistics:
     leaders: int = 0
     """Number of leader terms started."""
     waits_ms: Histogram = field(default_factory=lambda: Histogram(DURATION_BUCKETS_MS))
-    """Time from request to grant."""
+    """Time from the request for a lease to its grant."""
+    permit_waits_ms: Histogram = field(default_factory=lambda: Histogram(DURATION_BUCKETS_MS))
+    """Time from a claim for permits to their grant, once per claim, however many rate limits it combines."""
+    permit_refusals: int = 0
+    """Number of `Throttled` results.
+
+    A waiter's timeout is not a refusal yet: its client then asks once more without waiting, and that claim is counted.
+    """
     holds_ms: Histogram = field(default_factory=lambda: Histogram(DURATION_BUCKETS_MS))
     """Time from a grant to its end."""
     lateness_ms: Histogram = field(default_factory=lambda: Histogram(LATENESS_BUCKETS_MS))

@@ -57,6 +57,7 @@ class PermitWaiters(Waiters):
         for resource in claim.resources:
             self._marks.add(claim, resource)
         self._context.budget -= len(claim.resources) - 1
+        self._context.stats.permit_waits_ms.observe(self._context.clock_ms - claim.since_ms)
         self._claims.remove(claim, "cancelled", causes.MARKED, notify=True)
         self.leave(claim)
 

@@ -1,6 +1,9 @@
 """State machine statistics for monitoring."""
 
 from collections import Counter
+from dataclasses import replace
+
+import pytest
 
 from lessor.core import limits
 from lessor.core.histogram import Histogram
@@ -9,9 +12,12 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.commands import (
     FOREVER,
+    AdjustPermit,
     Adopt,
     Break,
+    Cancel,
     Claim,
+    ClaimPermits,
     Command,
     CreateNamespace,
     CreateSemaphore,
@@ -27,10 +33,19 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import Chosen, SnapshotNeeded
 from lessor.core.wire.resources import Mode, Resource
+from lessor.core.wire.results import Throttled
 
 from ....support.leases import NAMESPACE, StateDriver, sample_history
+from ....support.marks import mark, once, permit, permits
 from ...support.learners import CheckedLearner, vote
+from ...support.quotas import Marked
 from ...support.snapshots import PEER, make_chunk
+
+HOUR_MS = 3_600_000
+HOURLY = permit("hourly", limit=1, per_ms=HOUR_MS)
+ONE_OR_SEVERAL_LIMITS = pytest.mark.parametrize(
+    "call", [HOURLY, permits(permit("short", limit=1), HOURLY)], ids=["one limit", "two limits"]
+)
 
 
 def bucket_counts(histogram: Histogram) -> dict[float, int]:
@@ -60,6 +75,70 @@ def test_waits_holds_and_queue_positions_are_counted_on_the_lease_clock() -> Non
     assert bucket_counts(stats.holds_ms) == {300: 1}
     assert stats.waits_ms.total == stats.holds_ms.total == 250
     assert bucket_counts(stats.queue_positions) == {0: 1, 1: 1}
+
+
+def rate_limit_counts(service: Marked) -> tuple[dict[float, int], int]:
+    """Return the buckets of the waits for permits, and the number of refusals."""
+    stats = service.state.context.stats
+    return bucket_counts(stats.permit_waits_ms), stats.permit_refusals
+
+
+@ONE_OR_SEVERAL_LIMITS
+def test_a_call_that_passes_its_rate_limits_records_one_wait(call: Claim | ClaimPermits) -> None:
+    service = Marked()
+    service.run(call)
+    service.run(replace(call, wait_ms=FOREVER))
+    assert rate_limit_counts(service) == ({0: 1}, 0)
+    service.advance(HOUR_MS)
+    assert rate_limit_counts(service) == ({0: 1, HOUR_MS: 1}, 0)
+    assert service.state.context.stats.permit_waits_ms.total == HOUR_MS
+    assert bucket_counts(service.state.context.stats.waits_ms) == {}
+
+
+@ONE_OR_SEVERAL_LIMITS
+def test_a_refused_call_counts_once_and_records_no_wait(call: Claim | ClaimPermits) -> None:
+    service = Marked()
+    service.run(call)
+    assert isinstance(service.run(call), Throttled)
+    assert rate_limit_counts(service) == ({0: 1}, 1)
+
+
+@ONE_OR_SEVERAL_LIMITS
+def test_a_call_that_times_out_is_counted_by_its_last_attempt(call: Claim | ClaimPermits) -> None:
+    """A client follows a timeout with a claim that does not wait, to learn when to retry."""
+    service = Marked()
+    service.run(call)
+    service.run(replace(call, wait_ms=500))
+    service.advance(500)
+    assert service.state.context.stats.events["timed_out"] == 1
+    assert rate_limit_counts(service) == ({0: 1}, 0)
+    service.run(call)
+    assert rate_limit_counts(service) == ({0: 1}, 1)
+
+
+def test_cancelled_waits_and_adjusted_costs_are_not_counted() -> None:
+    service = Marked()
+    granted = service.run(HOURLY)
+    service.run(Cancel(service.run(replace(HOURLY, wait_ms=FOREVER)).claim))
+    service.run(AdjustPermit("default", ("hourly",), granted.token, 2))
+    assert service.state.context.stats.events["cancelled"] == 1
+    assert rate_limit_counts(service) == ({0: 1}, 0)
+
+
+def test_locks_semaphores_and_other_marks_are_not_counted_as_rate_limits() -> None:
+    service = Marked()
+    lock = Claim("default", (Resource(("lock",)),), "h", b"", 0, 0, detached=False)
+    semaphore = replace(lock, resources=(Resource(("semaphore",), Mode.COUNT, 1, 1),))
+    for claim in (lock, semaphore, once("once")):
+        held = service.run(claim)
+        service.run(claim)
+        service.run(replace(claim, wait_ms=FOREVER))
+        service.advance(100)
+        service.run(Release(held.token))
+    service.run(mark("every"))
+    service.run(mark("every"))
+    assert bucket_counts(service.state.context.stats.waits_ms) == {0: 3, 100: 3}
+    assert rate_limit_counts(service) == ({}, 0)
 
 
 def test_a_late_expiry_records_its_delay() -> None:
