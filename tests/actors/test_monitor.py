@@ -38,6 +38,16 @@ LABELLED = re.compile(r"(\w+){(\w+)=")
 
 DASHBOARD = json.loads((ROOT / "examples/monitoring/dashboard.json").read_text(encoding="utf-8"))
 ALERTS = yaml.safe_load((ROOT / "examples/monitoring/alerts.yml").read_text(encoding="utf-8"))["groups"][0]["rules"]
+EXPORTER_METRICS = {
+    "lessor_work_healthy",
+    "lessor_work_reading_age_seconds",
+    "lessor_work_reading_complete",
+    "lessor_spread_shards",
+    "lessor_spread_shards_owned",
+    "lessor_spread_shards_failing",
+    "lessor_job_last_success_timestamp_seconds",
+}
+"""The metrics that `lessor web` serves, and nodes do not."""
 
 
 def get_page(monitor: Monitor, name: str) -> tuple[int, str]:
@@ -187,7 +197,7 @@ def selected_series(query: str) -> Iterator[tuple[str, str, str]]:
 @pytest.mark.slow
 @needs_linux("the process metrics")
 def test_the_dashboard_and_the_alerts_use_only_existing_metrics(ready_node: tuple[Node, Monitor]) -> None:
-    served = {"up", *samples(ready_node[1])}  # Prometheus adds `up` itself
+    served = {"up", *EXPORTER_METRICS, *samples(ready_node[1])}  # Prometheus adds `up` itself
     served |= {name.partition("{")[0] for name in served}
     referenced = {part for query in queries() for part in selected_series(query)}
     unknown = {
