@@ -23,12 +23,14 @@ NOTES = """
 The web server is a client of the cluster, so you can run any number of instances alongside the nodes. If it stops,
 locks are kept for their abandon timeout. Stop it with SIGTERM or Ctrl-C.
 
+Prometheus can scrape /metrics to learn whether the jobs and spreads are running; see docs/operations/work.md#alerting.
+
 Anyone who can reach the port can acquire and break locks unless you set an access token, either in a file or in the
 LESSOR_ACCESS_TOKEN environment variable. Scripts send the token with each request, and browsers log in with it. A
 login lasts for 12 hours. To end all logins, change the token.
 
-Browser requests are accepted only from the server's own pages, and only if it is addressed by IP address, as localhost
-or by this machine's host name. Use --origin to allow any other name, such as that of a proxy.
+Browser requests are accepted only from the server's own pages. Every request must address it by IP address, as
+localhost or by this machine's host name. Use --origin to allow any other name, such as that of a proxy.
 
 A Locktopus client that ignores pings for 20 seconds is disconnected. Its abandon timeout can be at most a day. If the
 web server itself dies, freeing a lock can take 1.5 times that timeout plus 3 seconds, or 10 seconds if that is longer.

@@ -127,12 +127,16 @@ groups:
   # These rules need the metrics of `lessor web`. Without it, they never fire.
   - name: lessor-work
     rules:
-      # The average rides out failed scrapes, and the good moments of a crash loop. The second half keeps a firing alert
-      # alive while there is no news of its work, until a complete reading shows that the work has been retired.
+      # The average rides out failed scrapes, and the good moments of a crash loop. The second part keeps the alert
+      # firing until its work has been healthy for three minutes. The third does so while there is no news of the work,
+      # until a complete reading shows that it has been retired, or until the exporter has been removed for a day.
       - alert: LessorWorkNotRunning
         expr: >-
           min by (job, kind, lessor_namespace, name) (avg_over_time(lessor_work_healthy[3m])) <= 0.5
           or (
+            max by (job, kind, lessor_namespace, name) (ALERTS{alertname="LessorWorkNotRunning", alertstate="firing"})
+            and on (job, kind, lessor_namespace, name) min_over_time(lessor_work_healthy[3m]) == 0
+          ) or (
             max by (job, kind, lessor_namespace, name) (ALERTS{alertname="LessorWorkNotRunning", alertstate="firing"})
             unless on (job, kind, lessor_namespace, name) lessor_work_healthy
             unless on (job) lessor_work_reading_complete == 1

@@ -33,21 +33,12 @@ Samples = dict[str, float]
 """Sample values, keyed by metric name and labels."""
 
 FAMILY = re.compile(r"^# HELP (lessor_\S+) (.*)\n# TYPE \1 (\w+)$", re.MULTILINE)
-DOCUMENTED = page_with("| reason |").text.partition("## Work metrics")[0]
+DOCUMENTED, _, OF_THE_EXPORTER = page_with("| reason |").text.partition("## Work metrics")
 LABELLED = re.compile(r"(\w+){(\w+)=")
 
 DASHBOARD = json.loads((ROOT / "examples/monitoring/dashboard.json").read_text(encoding="utf-8"))
-ALERTS = yaml.safe_load((ROOT / "examples/monitoring/alerts.yml").read_text(encoding="utf-8"))["groups"][0]["rules"]
-EXPORTER_METRICS = {
-    "lessor_work_healthy",
-    "lessor_work_reading_age_seconds",
-    "lessor_work_reading_complete",
-    "lessor_spread_shards",
-    "lessor_spread_shards_owned",
-    "lessor_spread_shards_failing",
-    "lessor_job_last_success_timestamp_seconds",
-}
-"""The metrics that `lessor web` serves, and nodes do not."""
+GROUPS = yaml.safe_load((ROOT / "examples/monitoring/alerts.yml").read_text(encoding="utf-8"))["groups"]
+ALERTS = [alert for group in GROUPS for alert in group["rules"]]
 
 
 def get_page(monitor: Monitor, name: str) -> tuple[int, str]:
@@ -188,6 +179,8 @@ def selected_series(query: str) -> Iterator[tuple[str, str, str]]:
         lambda part: selectors.append(part) if isinstance(part, promql_parser.VectorSelector) else None,
     )
     for selector in selectors:
+        if selector.name == "ALERTS":  # Prometheus's own
+            continue
         yield selector.name, "", ""
         for matcher in selector.matchers.matchers:
             if matcher.name != "job":  # Prometheus adds this label
@@ -197,7 +190,8 @@ def selected_series(query: str) -> Iterator[tuple[str, str, str]]:
 @pytest.mark.slow
 @needs_linux("the process metrics")
 def test_the_dashboard_and_the_alerts_use_only_existing_metrics(ready_node: tuple[Node, Monitor]) -> None:
-    served = {"up", *EXPORTER_METRICS, *samples(ready_node[1])}  # Prometheus adds `up` itself
+    served = {"up", *samples(ready_node[1])}  # Prometheus adds `up` itself
+    served |= set(re.findall(r"^\| `(\w+)`", OF_THE_EXPORTER, re.MULTILINE))  # tests/web/ checks that table
     served |= {name.partition("{")[0] for name in served}
     referenced = {part for query in queries() for part in selected_series(query)}
     unknown = {

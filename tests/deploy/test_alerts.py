@@ -72,13 +72,17 @@ STORIES = {
     "no exporter": (" " * 30, {}),
     "a fault and its cure": (
         "+++------------++++++",
-        {WORK: "________  #####   ___"},
+        {WORK: "________  #######  __"},
     ),
     "a short fault": ("+++----++++++++", {}),
     "a deploy with gaps": ("+++-++-++-+++-++-++-+++", {}),
     "a crash loop": (
         "+++---+---+---+---+---+",
         {WORK: "________  #############"},
+    ),
+    "a crash loop with longer runs": (
+        "--------++-++-++-++-",
+        {WORK: "_____ ##############"},
     ),
     "a retirement": (
         "----------.......",
@@ -90,7 +94,7 @@ STORIES = {
     ),
     "an exporter that dies and restarts": (
         "--------xxxxxxxxxxxxxxx?----+++++",
-        {WORK: "_____ ######################   __",
+        {WORK: "_____ ########################  _",
          DOWN: "__________ ############__________"},
     ),
     "a target that disappears": (

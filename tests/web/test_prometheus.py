@@ -57,15 +57,11 @@ def test_the_alert_names_a_command_that_leads_to_its_end(tmp_path):
     web, prometheus = WebClient(free_port()), WebClient(free_port())
 
     def list_alerts():
-        with suppress(OSError, ValueError):  # Prometheus is starting
+        with suppress(OSError, ValueError):
             alerts = json.loads(prometheus.request("GET", "/api/v1/alerts")[2])["data"]["alerts"]
-            firing = [each for each in alerts if each["state"] == "firing"]
-            return {each["labels"].get("kind", each["labels"]["alertname"]): each["annotations"] for each in firing}
-        return {}
-
-    def wait_for(*expected):
-        names = {"LessorHasNoLeader", *expected}  # nothing scrapes the node
-        return until(lambda: (alerts := list_alerts()).keys() == names and alerts, f"{names} fire", interval=0.2)
+            firing = [each for each in alerts if each["state"] == "firing" and "Work" in each["labels"]["alertname"]]
+            return {each["labels"].get("kind"): each["annotations"] for each in firing}
+        return {"starting": {}}
 
     with ExitStack() as stack:
         node = stack.enter_context(running_node(secure=True))
@@ -85,7 +81,7 @@ def test_the_alert_names_a_command_that_leads_to_its_end(tmp_path):
         flags = f"--config.file=prometheus.yml --storage.tsdb.path=data --web.listen-address={prometheus.address}"
         stack.enter_context(running(f"exec prometheus {flags}", **shell))
 
-        alerts = wait_for("job", "spread")
+        alerts = until(lambda: (found := list_alerts()).keys() == {"job", "spread"} and found, "both alerts fire")
         token = {"Authorization": f"Bearer {(tmp_path / 'web.token').read_text().strip()}"}
         statuses = [web.request("GET", "/metrics", None, token | {"Host": f"{name}:9009"})[0] for name in ("web1", "x")]
         assert statuses == [200, 403]
@@ -95,5 +91,5 @@ def test_the_alert_names_a_command_that_leads_to_its_end(tmp_path):
         assert "check that the scheduler still starts it" in shown
         run(shown.partition("then use: ")[2])
         stack.enter_context(replica(client, capacity=3))
-        wait_for()
+        until(lambda: list_alerts() == {}, "the alerts end")
         assert not (tmp_path / "hacked").exists()
