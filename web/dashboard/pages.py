@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
 from starlette.routing import BaseRoute, Route
 
-PAGES: Final = ("/", "/leases", "/lock", "/sessions", "/session", "/semaphores", "/namespaces", "/cluster")
+PAGES: Final = ("/", "/work", "/leases", "/lock", "/sessions", "/session", "/semaphores", "/namespaces", "/cluster")
 """Each path has a single segment, so that the same relative links work on every page and under any prefix."""
 
 MEDIA_TYPES: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}

@@ -15,10 +15,12 @@ import { overviewPage } from "./pages/overview.js";
 import { semaphoresPage } from "./pages/semaphores.js";
 import { sessionPage } from "./pages/session.js";
 import { sessionsPage } from "./pages/sessions.js";
+import { workPage } from "./pages/work.js";
 
 /** Each page returns its `title` and `content`. A detail page also names the `section` that it belongs to. */
 const PAGES = {
   "": overviewPage,
+  work: workPage,
   leases: leasesPage,
   lock: lockPage,
   sessions: sessionsPage,

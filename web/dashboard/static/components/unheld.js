@@ -18,15 +18,18 @@ const pollHistory = (scope) => pollSlowly("timeline", { ...scope, window: MAX_SP
 const isUsed = (lane) => lane.intervals.length > 0;
 const isHeld = (lane) => lane.intervals.some(({ kind, end_ms }) => kind === "hold" && end_ms === null);
 
-/** `isKnown` is true if the caller already has evidence that the name has been used. */
-export function unheldVerdict(lock, isKnown) {
+/**
+ * `isKnown` is true if the caller already has evidence that the name has been used.
+ * `mayBeWork` is true if it could not rule out a job or a spread, whose record outlives the history.
+ */
+export function unheldVerdict(lock, isKnown, mayBeWork) {
   const history = isKnown ? null : pollHistory(lock);
   if (history && !history.data && !history.error) return emptyState("Loading…");
   const verdict =
     isKnown || history.data?.lanes.some(isUsed)
       ? html`<p class="verdict">The lock is free.</p>`
       : html`
-          <p class="verdict">There is no record of this name.</p>
+          <p class="verdict">${mayBeWork ? "Nobody holds this name." : "There is no record of this name."}</p>
           <p>It has no holders, waiters or retained history. Check its spelling and its namespace.</p>
           ${namespaceNote(lock.namespace)}
         `;

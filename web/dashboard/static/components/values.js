@@ -54,11 +54,16 @@ export function payload({ data, data_base64 }) {
   return html`<details class="payload"><summary><code>${preview}…</code></summary><code>${text}</code></details>`;
 }
 
+/** Render a bar that is filled to `fraction`. Screen readers skip it, so give the numbers beside it. */
+export function gauge(fraction) {
+  const percent = Math.min(100, 100 * fraction);
+  return html`<span class="gauge" aria-hidden="true"><span .style=${`width: ${percent}%`}></span></span>`;
+}
+
 export function fillLevel({ units, limit }) {
-  const percent = Math.min(100, (100 * units) / limit);
   return html`
     <span class="fill">
-      <span class="gauge" aria-hidden="true"><span .style=${`width: ${percent}%`}></span></span>
+      ${gauge(units / limit)}
       <span>${formatNumber(units)} of ${formatNumber(limit)}${units >= limit ? html` <b>full</b>` : nothing}</span>
     </span>
   `;

@@ -58,7 +58,7 @@ export function formatPath(path) {
 }
 
 /** Escape what would make two names look alike or reorder the text around them, in the notation of the CLI. */
-function escapeInvisible(text) {
+export function escapeInvisible(text) {
   return text.replace(/(?! )[\p{C}\p{Z}]/gu, (character) => {
     const code = character.codePointAt(0);
     const [prefix, digits] = code > 0xffff ? ["U", 8] : code > 0xff ? ["u", 4] : ["x", 2];

@@ -1,4 +1,4 @@
-// The page of one name: its availability, holders, waiters and history. Leases can be broken only here.
+// The page of one name: its work, availability, holders, waiters and history. Leases can be broken only here.
 import { blockerChain } from "../components/blockers.js";
 import { showBreakDialog } from "../components/break-dialog.js";
 import { activityCharts } from "../components/charts.js";
@@ -25,6 +25,8 @@ import { lockKey, pageUrl } from "../lib/urls.js";
 import { html, nothing, redraw, retain } from "../lib/view.js";
 import { fixedParams } from "../timeline/range.js";
 import { timelineCard } from "../timeline/timeline.js";
+import { mayHaveOmissions, pollWork } from "../work/reading.js";
+import { workVerdicts } from "../work/verdict.js";
 
 const MAX_ROWS = 100;
 const EVENT_MARGIN_MS = 30_000;
@@ -34,6 +36,11 @@ export function lockPage() {
   const details = poll(`name?${lockKey(asked)}`);
   const lock = { ...asked, namespace: asked.namespace || details.data?.namespace || "" }; // the server has a default
   const log = followEvents(lockKey(lock));
+  const reading = lock.namespace ? pollWork(lock, { isOptional: true }) : null; // "" would mean every namespace
+  const evidence = {
+    isUsed: log.events.length > 0 || reading?.data?.work.length > 0,
+    mayBeWork: !reading || mayHaveOmissions(reading),
+  };
   const notice = retain(`notice ${lockKey(lock)}`, () => ({ text: "" }));
   const mark = details.data?.mark; // the API also lists it as a lease, for older programs
   const holders = details.data?.leases.filter((lease) => !lease.waiting && lease.token !== mark?.token) ?? [];
@@ -58,11 +65,12 @@ export function lockPage() {
       <h1 id="name">${formatPath(lock.path)}</h1>
       <p>in namespace <a href=${pageUrl("leases", { namespace: lock.namespace })}>${lock.namespace}</a></p>
     </header>
+    ${reading ? workVerdicts(reading) : nothing}
     <div class="columns">
       ${card(
         "availability",
         "Availability",
-        whenLoaded(details, (data) => availability(data, holders, waiters, lock, log.events.length > 0)),
+        whenLoaded(details, (data) => availability(data, holders, waiters, lock, evidence)),
       )}
       ${card("why", "Why is it waiting?", explanation)}
     </div>
@@ -93,7 +101,7 @@ function findResource(lease, lock) {
   return { namespace: lease.namespace, path, mode, units: count, isElsewhere: !pathsEqual(path, lock.path) };
 }
 
-function availability(details, holders, waiters, lock, hasEvents) {
+function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
   const { closed_for, lapsed, pins, semaphore, register_version, mark, rate_limit, standbys } = details;
   const notes = [
     rate_limit && describeRateLimit(rate_limit),
@@ -105,9 +113,9 @@ function availability(details, holders, waiters, lock, hasEvents) {
     lapsed && `${lapsed.holder} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
   ];
   const isFree = !holders.length && !waiters.length && !closed_for && !mark;
-  const isKnown = Boolean(hasEvents || lapsed || pins.length || semaphore || register_version || rate_limit);
+  const isKnown = Boolean(isUsed || lapsed || pins.length || semaphore || register_version || rate_limit);
   const verdict = isFree
-    ? unheldVerdict(lock, isKnown)
+    ? unheldVerdict(lock, isKnown, mayBeWork)
     : html`<p class="verdict">${holders.length ? describeHolders(holders, lock) : "The lock is not held."}</p>`;
   return html`
     ${mark ? markVerdict(mark) : verdict}

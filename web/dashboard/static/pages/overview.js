@@ -14,6 +14,7 @@ import { buildQuery, lockKey, pageUrl } from "../lib/urls.js";
 import { html, nothing, repeat } from "../lib/view.js";
 import { describeRange, rangeParams } from "../timeline/range.js";
 import { pollTimeline, timelineCard } from "../timeline/timeline.js";
+import { attentionLink } from "../work/attention.js";
 
 const MAX_ROWS = 10;
 const MAX_LOSSES = 4;
@@ -34,7 +35,7 @@ export function overviewPage() {
     <header class="page-header with-filter"><h1>Overview</h1>${namespaceFilter().control}</header>
     ${conditionsCard(pollCluster().data?.conditions ?? [])}
     <div class="summary">
-      ${card("totals", "Right now", whenLoaded(overview, totals))}
+      ${card("totals", "Right now", [whenLoaded(overview, totals), attentionLink(scope)])}
       ${activityCharts(scope)}
     </div>
     <div class="with-sidebar">
