@@ -37,10 +37,8 @@ export function lockPage() {
   const lock = { ...asked, namespace: asked.namespace || details.data?.namespace || "" }; // the server has a default
   const log = followEvents(lockKey(lock));
   const reading = lock.namespace ? pollWork(lock, { isOptional: true }) : null; // "" would mean every namespace
-  const evidence = {
-    isUsed: log.events.length > 0 || reading?.data?.work.length > 0,
-    mayBeWork: !reading || mayHaveOmissions(reading),
-  };
+  const isWork = reading?.data?.work.length > 0;
+  const evidence = { isUsed: isWork || log.events.length > 0, mayBeWork: !reading || mayHaveOmissions(reading) };
   const notice = retain(`notice ${lockKey(lock)}`, () => ({ text: "" }));
   const mark = details.data?.mark; // the API also lists it as a lease, for older programs
   const holders = details.data?.leases.filter((lease) => !lease.waiting && lease.token !== mark?.token) ?? [];
@@ -91,7 +89,7 @@ export function lockPage() {
     <div class="summary">${activityCharts(lock)}</div>
     ${card("history", "Events", eventsTable(log))}
   `;
-  return { title: formatPath(lock.path), section: "leases", content };
+  return { title: formatPath(lock.path), section: isWork ? "work" : "leases", content };
 }
 
 /** Return the part of a lease that concerns this name. It may be on a path above or below it. */

@@ -41,8 +41,7 @@ export function workPage() {
 function workList(reading) {
   const age = getAge(reading);
   const columns = [
-    { title: "Name", cell: (work) => lockLink(work) },
-    { title: "Kind", type: "shrink", cell: (work) => KINDS[work.kind] },
+    { title: "Name", cell: (work) => html`${lockLink(work)}<small>${KINDS[work.kind]}</small>` },
     { title: "State", type: "shrink", cell: stateBadge },
     { title: "Details when read", type: "wide", cell: details },
     { title: "Load or runs", type: "wide glance", cell: (work) => glance(work, age) },

@@ -29,8 +29,12 @@ export function mayHaveOmissions(reading) {
   return !reading.data?.complete || reading.isStale || isOld(reading);
 }
 
+function formatAge(reading) {
+  return formatDuration(Math.ceil(getAge(reading)));
+}
+
 export function describeAge(reading) {
-  return `Read ${formatDuration(Math.ceil(getAge(reading)))} ago`;
+  return `Read ${formatAge(reading)} ago`;
 }
 
 /** Warn of a reading that is old or incomplete. The age is outside the alert, or each update would be announced. */
@@ -40,7 +44,7 @@ export function readingWarnings(reading) {
   const old = html`
     <div class="reading-warning">
       <b role="alert">The reading of the work is out of date.</b>
-      It is ${formatDuration(getAge(reading))} old, and any job or spread may have stopped since.
+      It is ${formatAge(reading)} old, and any job or spread may have stopped since.
     </div>
   `;
   const incomplete = html`

@@ -38,7 +38,7 @@ function loadChart(replicas) {
   const [min, max] = [Math.min(...replicas.map((replica) => replica.shards)), getMaxLoad(replicas)];
   const width = replicas.length > 60 ? 1 : 0.8; // gaps thinner than a pixel would only blur the columns
   const column = ({ shards }, index) => `M${index} 1h${width}v${-shards / (max || 1)}h${-width}z`;
-  const outline = (matches) => sorted.map((replica, index) => (matches(replica) ? column(replica, index) : "")).join("");
+  const outline = (matches) => sorted.map((each, index) => (matches(each) ? column(each, index) : "")).join("");
   const countBadge = (matches, text) => {
     const count = replicas.filter(matches).length;
     return count ? levelBadge("fault", `${formatNumber(count)} ${text}`) : nothing;

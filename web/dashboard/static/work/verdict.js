@@ -11,7 +11,8 @@ import { KINDS, stateBadge } from "./state.js";
 export function workVerdicts(reading) {
   const { data, error } = reading;
   if (error && !data?.work.length) {
-    return html`<p class="stale-note">Could not check for a job or a spread of this name: ${message(error.message)}</p>`;
+    const reason = message(error.message);
+    return html`<p class="stale-note">Could not check for a job or a spread of this name: ${reason}</p>`;
   }
   const renderCard = (work) => {
     const content = whenLoaded(reading, () => verdict(work, getAge(reading)));
