@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -140,6 +140,20 @@ class Page:
             return text if pattern.search(text) else None
 
         return until(matching_text, f"{selector} contains {texts}")
+
+
+def stub_api(page: Page, route: str, body: Any, status: int = 200) -> "AbstractContextManager[None]":
+    """Respond to the page's requests for one route with a fixed response."""
+    return page.preload(f"""{{
+        const original = fetch;
+        window.fetch = async (url, options) => url.startsWith("api/{route}")
+            ? Response.json({json.dumps(body)}, {{ status: {status} }}) : original(url, options);
+    }}""")
+
+
+def navigate(page: Page, href: str) -> None:
+    """Change the view without reloading the page, which is much faster."""
+    page.evaluate(f"history.pushState(null, '', {href!r}); dispatchEvent(new PopStateEvent('popstate'))")
 
 
 @contextmanager

@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs, urlencode
@@ -22,7 +22,7 @@ from ..support.names import ESCAPED_NAME, UNICODE_NAME
 from ..support.nodes import running_node
 from ..support.project import ROOT, SETUPTOOLS
 from ..support.waiting import until
-from .browser import CHROMIUM, CONTROL, SHIFT, Page, launch_browser
+from .browser import CHROMIUM, CONTROL, SHIFT, Page, launch_browser, navigate, stub_api
 from .conftest import WebClient, run_app
 
 DASHBOARD = ROOT / "web" / "dashboard"
@@ -128,20 +128,6 @@ def enqueue(service: str) -> Iterator[Enqueue]:
             return future
 
         yield start
-
-
-def stub_api(page: Page, route: str, body: Any, status: int = 200) -> "AbstractContextManager[None]":
-    """Respond to the page's requests for one route with a fixed response."""
-    return page.preload(f"""{{
-        const original = fetch;
-        window.fetch = async (url, options) => url.startsWith("api/{route}")
-            ? Response.json({json.dumps(body)}, {{ status: {status} }}) : original(url, options);
-    }}""")
-
-
-def navigate(page: Page, href: str) -> None:
-    """Change the view without reloading the page, which is much faster."""
-    page.evaluate(f"history.pushState(null, '', {href!r}); dispatchEvent(new PopStateEvent('popstate'))")
 
 
 def wait_for_query(page: Page, **expected: object) -> None:
