@@ -19,6 +19,7 @@ from lessor.web.api import tokens
 from ..support.sockets import HOST, free_port
 from ..support.timeouts import extended_close_timeouts
 from ..support.waiting import until
+from .browser import CHROMIUM, Page, launch_browser
 
 
 @pytest.fixture(scope="module")
@@ -105,3 +106,20 @@ def patient_details(monkeypatch: pytest.MonkeyPatch) -> None:
 def relaxed_shutdown_timeouts() -> Iterator[None]:
     with extended_close_timeouts():
         yield
+
+
+@pytest.fixture(scope="module")
+def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
+    if CHROMIUM is None:
+        pytest.skip("Chromium is not installed")
+    with launch_browser(tmp_path_factory.mktemp("chromium")) as tab:
+        yield tab
+
+
+@pytest.fixture
+def page(browser: Page) -> Iterator[Page]:
+    browser.errors.clear()
+    yield browser
+    browser.mouse("Moved", 0, 0)
+    browser.open("about:blank")
+    assert browser.errors == []

@@ -22,7 +22,7 @@ from ..support.names import ESCAPED_NAME, UNICODE_NAME
 from ..support.nodes import running_node
 from ..support.project import ROOT, SETUPTOOLS
 from ..support.waiting import until
-from .browser import CHROMIUM, CONTROL, SHIFT, Page, launch_browser, navigate, stub_api
+from .browser import CONTROL, SHIFT, Page, navigate, stub_api
 from .conftest import WebClient, run_app
 
 DASHBOARD = ROOT / "web" / "dashboard"
@@ -71,23 +71,6 @@ def test_a_file_is_sent_again_only_if_it_has_changed(web: WebClient) -> None:
 
 
 # Fixtures for the browser tests.
-
-
-@pytest.fixture(scope="module")
-def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
-    if CHROMIUM is None:
-        pytest.skip("Chromium is not installed")
-    with launch_browser(tmp_path_factory.mktemp("chromium")) as tab:
-        yield tab
-
-
-@pytest.fixture
-def page(browser: Page) -> Iterator[Page]:
-    browser.errors.clear()
-    yield browser
-    browser.mouse("Moved", 0, 0)
-    browser.open("about:blank")
-    assert browser.errors == []
 
 
 Visit = Callable[..., None]

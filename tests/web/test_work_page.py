@@ -14,7 +14,7 @@ from lessor.web.work import monitor
 
 from ..support.nodes import running_node
 from ..support.waiting import until
-from .browser import CHROMIUM, Page, launch_browser, navigate, stub_api
+from .browser import Page, navigate, stub_api
 from .conftest import WebClient, run_app
 
 pytestmark = pytest.mark.deep
@@ -25,14 +25,6 @@ NAME = f"{MARKUP}\u2028"
 ESCAPED = rf"{MARKUP}\u2028"
 
 ROWS = ".work-list tbody tr"
-
-
-@pytest.fixture(scope="module")
-def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
-    if CHROMIUM is None:
-        pytest.skip("Chromium is not installed")
-    with launch_browser(tmp_path_factory.mktemp("chromium")) as tab:
-        yield tab
 
 
 @pytest.fixture
@@ -50,11 +42,9 @@ def web(service: str) -> Iterator[WebClient]:
 
 
 @pytest.fixture
-def page(browser: Page, web: WebClient) -> Iterator[Page]:
-    browser.errors.clear()
-    yield browser
-    browser.open("about:blank")
-    assert browser.errors == []
+def page(web: WebClient, page: Page) -> Page:
+    """Leave the page before its server stops, or it would report failed requests."""
+    return page
 
 
 @pytest.fixture(autouse=True)
