@@ -70,9 +70,12 @@ def get_key_function(query: Search, expires_at: Callable[[Any], int] = attrgette
 
 def filter_rows(rows: list[Any], query: Search) -> list[Any]:
     """Return the rows that match the query's filters. A claim may be a `ClaimRecord` or a `ClaimInfo`."""
+    rows = _apply_filters(rows, query)  # first, because they cost less for each row and often leave few
+    return _omit_bookkeeping(rows, query) if query.users_only and not query.session else rows
+
+
+def _apply_filters(rows: list[Any], query: Search) -> list[Any]:
     text, namespace, session = query.text.lower(), query.namespace, query.session
-    if query.users_only and not session:
-        rows = _omit_bookkeeping(rows, query)
     if query.kind == "namespaces":
         return [row for row in rows if text in row.name.lower() and namespace in ("", row.name)]
     if namespace:

@@ -199,7 +199,7 @@ class WorkReader:
         if not page.cursor:
             return list(page.claims)
         query = Search("claims", "claim", namespace=namespace, text=_to_search_text(paths.shard(("",))), state="held")
-        if (matches := await self._inspector.search(query, LEASES_MAX)).last is None:
+        if (matches := await self._inspector.search(query, LEASES_MAX, needs_total=False)).last is None:
             return matches.rows
         self._gaps["a spread's shards are among too many similar names to read"] = None
         return None

@@ -6,6 +6,7 @@ small value stored at a path. A tombstone is the record of a lease that expired 
 (a bounded range of records) per request.
 """
 
+import bisect
 import heapq
 import itertools
 from collections.abc import Callable, Iterator
@@ -522,7 +523,8 @@ class Queries:
     def _scan_claims(self, query: Search) -> tuple[list[ClaimRecord], int]:
         sees_all = self._can_see is all_visible  # permission checks dominate the cost of a scan
         count = limits.CLAIMS_SEARCH_MAX if sees_all else limits.LIST_SEARCH_MAX
-        numbers, cursor = slice_after(self._list_candidates(query, count), query.cursor, count)
+        candidates = self._list_candidates(query, count)
+        numbers, cursor = slice_after(candidates, query.cursor, _size_slice(query, candidates, count))
         claims = list(filter(None, map(self._claims.by_number.get, numbers)))
         self._meter.work += len(numbers) // 4
         examines_every_path = query.text or query.kind != "claims" or not sees_all
@@ -601,6 +603,19 @@ class Queries:
             if number == oldest and not is_persistent and self._can_see(namespace, path):
                 rows.append(self._semaphore_info(SemaphoreRecord(0, namespace, path, limit, b"")))
         return rows
+
+
+def _size_slice(query: Search, numbers: list[int], count_max: int) -> int:
+    """Return how many claims to scan. A client that pages in their own order needs only enough to fill its page.
+
+    With full slices, each page would examine all later claims again. In case matches are rare, a slice grows with the
+    number of claims that have failed to fill the page. A client that sets `before` has its page, and is only counting.
+    """
+    is_paging = query.kind == "claims" and query.sort == "claim" and not query.descending and not query.before
+    if not (is_paging and query.after and query.after[0].number <= query.cursor):
+        return count_max
+    scanned = bisect.bisect_right(numbers, query.cursor) - bisect.bisect_right(numbers, query.after[0].number)
+    return min(count_max, 2 * max(limits.LIST_PAGE_MAX, scanned))
 
 
 def _has_writer(claims: Claims, record: SemaphoreRecord) -> bool:

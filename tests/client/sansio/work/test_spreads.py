@@ -13,6 +13,7 @@ from lessor.client.sansio.work.spreads import PATIENCE_MS
 from lessor.client.sync import work_reader
 from lessor.client.sync.work_reader import WorkReader
 from lessor.core import limits
+from lessor.core.state.queries import evaluation
 from lessor.core.wire.codec import dumps
 from lessor.core.wire.commands import ANY_VERSION, PutRegister
 from lessor.core.wire.resources import Mode
@@ -187,6 +188,21 @@ def test_more_shards_than_fit_in_one_description_are_all_counted(fleet, monkeypa
     monkeypatch.setattr(work_reader, "LEASES_MAX", 10)
     reading = make_reader(fleet).read()
     assert ([each.state for each in reading.work], len(reading.gaps)) == (["moving"], 1)
+
+
+def test_each_page_of_shards_scans_only_the_claims_near_it(fleet, monkeypatch):
+    fleet.start(1, range(100))
+    scanned, filter_rows = [], evaluation.filter_rows
+
+    def count_rows(rows, query):
+        if query.state == "held":
+            scanned.append(len(rows))
+        return filter_rows(rows, query)
+
+    monkeypatch.setattr(evaluation, "filter_rows", count_rows)
+    monkeypatch.setattr(limits, "LIST_PAGE_MAX", 10)
+    assert summarize(read_once(fleet)) == "100 of 100 shards owned by 1 replica"
+    assert (len(scanned), max(scanned)) == (10, 20)
 
 
 @pytest.mark.parametrize(("data", "gaps"), [(b"", 0), (b"gold", 0), (dumps([1, [7]]), 0), (dumps([2, []]), 1)])

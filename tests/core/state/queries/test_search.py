@@ -8,6 +8,7 @@ import pytest
 
 from lessor.client.sansio.search import Matches, PageMerger
 from lessor.core import limits
+from lessor.core.bookkeeping import Listing
 from lessor.core.search import get_key_function
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
@@ -22,7 +23,7 @@ from lessor.core.wire.commands import (
     OpenSession,
     ResizeSemaphore,
 )
-from lessor.core.wire.inspection import SORT_ORDERS, ListBlockers, ReadActivity, ReadTimeline, Scope, Search
+from lessor.core.wire.inspection import SORT_ORDERS, ListBlockers, ReadActivity, ReadTimeline, Scope, Search, SortKey
 from lessor.core.wire.labels import add_label, split_label
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import NotHeld
@@ -86,6 +87,33 @@ def test_small_slices_and_pages_add_up_to_the_full_listing(
             matches = search(service, replace(query, limit=4, after=(matches.last,)))
             found += matches.rows
         assert (found, matches.total) == (list(rows), len(rows))
+
+
+def test_slices_grow_while_a_page_in_claim_order_is_not_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    service = Service()
+    for index in range(100):
+        service.acquire("anna", f"x/{index}")
+    monkeypatch.setattr(limits, "LIST_PAGE_MAX", 2)
+    query = Search("claims", "claim", after=(SortKey(0, (), 0),), limit=2)
+    pages = [service.query(query)]
+    while pages[-1].cursor:
+        pages.append(service.query(replace(query, cursor=pages[-1].cursor)))
+    assert [page.total for page in pages] == [4, 8, 24, 64]
+    counting = service.query(replace(query, before=pages[0].keys[-1:], cursor=pages[0].cursor))
+    assert (counting.total, counting.cursor) == (96, 0)
+
+
+def test_only_the_matches_are_checked_for_bookkeeping(monkeypatch: pytest.MonkeyPatch) -> None:
+    service, checked = Service(), []
+    for name in "abca":
+        service.acquire("anna", name)
+
+    def shows_claim(*arguments: object) -> bool:
+        checked.append(arguments)
+        return True
+
+    monkeypatch.setattr(Listing, "shows_claim", shows_claim)
+    assert service.query(Search("claims", "claim", state="waiting", users_only=True)).total == len(checked) == 1
 
 
 def test_queues_count_waiters_but_not_observers() -> None:
