@@ -161,6 +161,18 @@ def test_only_a_request_that_accepts_stale_data_gets_a_cached_response(
     assert count(**stale) == len(others)
 
 
+def test_an_overview_of_many_leases_is_reused_although_they_fit_in_one_slice(
+    web: WebClient, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(inspection, "CACHE_TTL_MIN_S", 0)
+    monkeypatch.setattr(inspection, "CACHE_TTL_PER_INTERVAL_S", 3600)
+    url, counts = f"/api/overview?namespace={client.namespace}", []
+    for name in "abc":
+        counts.append(json.loads(web.request("GET", url, None, {"Cache-Control": "max-stale"})[2])["held"])
+        client.acquire(name)
+    assert counts == [0, 1, 1]
+
+
 def test_views_that_need_a_newer_cluster_say_so(web: WebClient, monkeypatch: pytest.MonkeyPatch) -> None:
     pretend_not_upgraded(monkeypatch)
     for route in ("timeline", "activity", "claims/1/blockers"):

@@ -49,6 +49,11 @@ CACHE_TTL_PER_SLICE_S: Final = 2.0
 CACHE_TTL_PER_INTERVAL_S: Final = 0.000_3
 """The same for timelines and activity, which take one or two microseconds per hold or wait."""
 
+OVERVIEW_SCANS: Final = 3
+OVERVIEW_CLAIMS_MAX: Final = 10_000
+"""An overview scans the claims about this many times, which is costly even if they fit in one slice. Only so many of
+them count, so that it is kept for more than nine seconds only if it took many slices."""
+
 View = Callable[[Request, Inspector], Awaitable[tuple[Json, int]]]
 """Computes a response, and returns it with the number of holds and waits that the leader examined for it."""
 
@@ -70,8 +75,8 @@ class InspectionApi:
                 async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
                     inspector = Inspector(client, self._verdicts if may_be_stale else None)
                     body, intervals = await view(request, inspector)
-                ttl_s = inspector.slices_scanned * CACHE_TTL_PER_SLICE_S + intervals * CACHE_TTL_PER_INTERVAL_S
-                return body, max(CACHE_TTL_MIN_S, ttl_s)
+                slices_s = inspector.slices_scanned * CACHE_TTL_PER_SLICE_S
+                return body, max(CACHE_TTL_MIN_S, slices_s, intervals * CACHE_TTL_PER_INTERVAL_S)
 
             if may_be_stale:
                 return JSONResponse(await self.cache.get(f"{request.scope['path']}?{request.query_params}", fetch))
@@ -166,7 +171,8 @@ def _parse_cursor(text: str) -> Bound:
 
 async def get_overview(request: Request, inspector: Inspector) -> tuple[Json, int]:
     namespace, _ = _parse_location(request)
-    return serialize_overview(await inspector.overview(namespace)), 0
+    overview = await inspector.overview(namespace)
+    return serialize_overview(overview), OVERVIEW_SCANS * min(overview.held + overview.waiting, OVERVIEW_CLAIMS_MAX)
 
 
 async def get_session(request: Request, inspector: Inspector) -> tuple[Json, int]:
