@@ -1,13 +1,17 @@
 """A client that keeps taking a lock of its own while a benchmark disturbs the cluster."""
 
+import multiprocessing
 import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
+from multiprocessing.connection import Connection
 
 import lessor
+
+PROCESS_INTERVAL_S = 0.05
 
 
 @dataclass
@@ -44,3 +48,30 @@ def run_bystander(endpoints: str, interval_s: float = 0.0) -> Iterator[Waits]:
         finally:
             done.set()
         running.result()
+
+
+def stand_by(endpoints: str, pipe: Connection) -> None:
+    """Take locks until the parent sends a message or dies."""
+    with run_bystander(endpoints, PROCESS_INTERVAL_S) as waits:
+        pipe.send(None)
+        pipe.recv()
+    pipe.send(waits)
+
+
+@contextmanager
+def run_bystander_process(endpoints: str) -> Iterator[Waits]:
+    """Run the bystander where it does not share an interpreter lock with the benchmark."""
+    context, waits = multiprocessing.get_context("spawn"), Waits()
+    pipe, other_end = context.Pipe()
+    process = context.Process(target=stand_by, args=(endpoints, other_end), daemon=True)
+    process.start()
+    other_end.close()
+    try:
+        pipe.recv()
+        yield waits
+        pipe.send(None)
+        vars(waits).update(vars(pipe.recv()))
+    finally:
+        process.kill()
+        process.join()
+        pipe.close()

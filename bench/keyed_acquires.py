@@ -12,17 +12,13 @@ import argparse
 import hashlib
 import http.client
 import json
-import socket
 import statistics
-import subprocess
 import sys
 import time
-import urllib.request
 import uuid
 from collections import Counter
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing
 from urllib.parse import urlsplit
 
 import lessor
@@ -31,32 +27,10 @@ from lessor.core.bookkeeping import RECORD_PREFIX, WEB_NAMESPACE
 from lessor.testing.local_cluster import LocalCluster
 from lessor.web.api.key_records import KeyRecord
 
+from .web import run_web
+
 CALLERS = 200
 FILL_BATCH = 50
-
-
-@contextmanager
-def run_web(cluster: LocalCluster) -> Iterator[str]:
-    """Run `lessor web`, and yield the base URL of its API once it has reached the cluster."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
-    api = f"http://127.0.0.1:{port}/api/"
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-
-    def is_ready() -> bool:
-        try:
-            with opener.open(api + "timeline", timeout=60):
-                return True
-        except OSError:
-            return False
-
-    command = [sys.executable, "-m", "lessor", "web", "--endpoints", cluster.endpoints, "--port", str(port)]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
-        try:
-            cluster.wait_until(is_ready, "lessor web to respond")
-            yield api
-        finally:
-            process.terminate()
 
 
 def fill(client: lessor.Client, count: int) -> None:

@@ -10,48 +10,15 @@ Each row covers the time from the start of the first process until the loads are
 
 import argparse
 import json
-import multiprocessing
 import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import asdict
-from multiprocessing.connection import Connection
 
-from .bystander import Waits, run_bystander
+from .bystander import run_bystander_process
 from .fleet import Fleet
 from .spread import MARGIN_S, read_meters, run_cluster, run_fleet
-
-INTERVAL_S = 0.05
-
-
-def stand_by(endpoints: str, pipe: Connection) -> None:
-    """Take locks until the parent sends a message or dies."""
-    with run_bystander(endpoints, INTERVAL_S) as waits:
-        pipe.send(None)
-        pipe.recv()
-    pipe.send(waits)
-
-
-@contextmanager
-def run_bystander_process(endpoints: str) -> Iterator[Waits]:
-    """Run the bystander where it does not share an interpreter lock with the reader of the handlers' log."""
-    context, waits = multiprocessing.get_context("spawn"), Waits()
-    pipe, other_end = context.Pipe()
-    process = context.Process(target=stand_by, args=(endpoints, other_end), daemon=True)
-    process.start()
-    other_end.close()
-    try:
-        pipe.recv()
-        yield waits
-        pipe.send(None)
-        vars(waits).update(vars(pipe.recv()))
-    finally:
-        process.kill()
-        process.join()
-        pipe.close()
 
 
 def start_replicas(fleet: Fleet, replicas: int, processes: int, seconds: float) -> None:
