@@ -9,13 +9,14 @@ from typing import Final
 
 from ...core import limits
 from ...core.errors import BadRequest, Malformed
+from ...core.text import format_name
 from ...core.wire.commands import Describe, GetRegister, ListRecords, Validate
 from ...core.wire.inspection import Search
 from ...core.wire.results import ClaimInfo, ClaimPage, MarkInfo, RecordPage, Register, RegisterInfo, Valid
 from ..errors import NotAllowed, expect
 from ..overview import Location
 from ..sansio.spread import formats
-from ..sansio.spread.formats import SHARDS_MAX, Key, MemberData, NewerFormat, Paths
+from ..sansio.spread.formats import SHARDS_MAX, Key, MemberData, NewerFormat, Paths, Plan
 from ..sansio.work.job_record import decode_record, to_record_path
 from ..sansio.work.jobs import JobStatus, find_unrecorded_start
 from ..sansio.work.reading import LimitStatus, Reading, Work, sort_work
@@ -30,7 +31,7 @@ PAGES_MAX: Final = 2_000
 """How many pages of registers one reading lists. That is about 250,000 registers, and ten seconds of a node's time."""
 
 RESCAN_S: Final = 600.0
-"""How often the search starts over. A restore, or a change to the key's rights, can reveal older registers."""
+"""How often the search starts over. A change to the key's rights can reveal older registers."""
 
 WORK_MAX: Final = 1_000
 """How many jobs and spreads are read. Each takes at least one request in every reading."""
@@ -53,15 +54,23 @@ class WorkReader:
 
     def __init__(self, client: LeaseClient, namespace: str = "") -> None:
         self._execute = client._execute  # noqa: SLF001 - these queries are not part of the public client
+        self._protocol = client._connection.protocol  # noqa: SLF001
         self._inspector = Inspector(client)
         self._namespace = namespace
         self._registers: dict[Location, None] = {}  # those whose names suggest a job or a spread
         self._cursor, self._rescan_at, self._has_too_many = 0, 0.0, False
+        self._history = self._protocol.history  # the one that the cursor belongs to
         self._judges: dict[Location, SpreadJudge] = {}
         self._lists: dict[bytes, frozenset[Key]] = {}  # by digest
         self._earlier_lists: dict[bytes, frozenset[Key]] = {}
         self._listed_count = 0
         self._gaps: dict[str, None] = {}
+        self._has_damage = False  # one example is enough
+
+    @property
+    def slices_scanned(self) -> int:
+        """See `Inspector.slices_scanned`."""
+        return self._inspector.slices_scanned
 
     def read(self, seconds: float = math.inf) -> Reading:
         """Read all the work, or as much as fits in this time. The next reading continues an unfinished search."""
@@ -81,6 +90,8 @@ class WorkReader:
             except NotAllowed:
                 self._gaps["the key may see only a part of some job or spread"] = None
         throttles, are_all = self._inspector.throttles(self._namespace)
+        if self._history != self._protocol.history:
+            self._gaps["the cluster has just been replaced"] = None
         if not are_all:
             self._gaps[f"too many calls are waiting to examine them all, or for over {THROTTLES_MAX} names"] = None
         return Reading(sort_work([*found, *map(LimitStatus, throttles)]), tuple(self._gaps))
@@ -102,6 +113,7 @@ class WorkReader:
 
     def _begin(self) -> None:
         self._gaps, self._earlier_lists, self._lists, self._listed_count = {}, self._lists, {}, 0
+        self._has_damage = False
 
     def _find_registers(self, deadline: float) -> bool:
         """Return whether the search is complete. Registers are listed as they were created, so it never goes back."""
@@ -110,6 +122,10 @@ class WorkReader:
         for _ in range(PAGES_MAX):
             query = ListRecords("registers", self._namespace, self._cursor, limits.LIST_PAGE_MAX)
             page = expect(self._execute(query), RecordPage)
+            if self._history != self._protocol.history:  # a replaced or restored cluster uses its numbers again
+                self._history, self._cursor, self._has_too_many = self._protocol.history, 0, False
+                if query.after:
+                    continue
             for record in page.records:
                 self._consider(expect(record, RegisterInfo))
             self._cursor = page.cursor or self._cursor
@@ -133,14 +149,22 @@ class WorkReader:
         if not register.version:
             self._registers.pop((namespace, path), None)
             self._judges.pop((namespace, path[:-2]), None)
+        if not register.data:
+            return []
+        is_job = path == to_record_path(path[:-1])
+        is_work = is_job or (namespace, path[:-2]) in self._judges  # otherwise it may be an application's own register
         try:
-            if path == to_record_path(path[:-1]):
+            if is_job:
                 return [self._read_job(namespace, path[:-1], register)]
-            return [self._read_spread(namespace, Paths(path[:-2]), register)] if register.data else []
+            plan, is_work = formats.decode_plan(register.data), True
+            return [self._read_spread(namespace, Paths(path[:-2]), plan)]
         except NewerFormat:
             self._gaps["a spread has a newer release of lessor than this one"] = None
-        except Malformed:  # an application's own register, or a damaged one
-            pass
+        except (Malformed, BadRequest):  # work that is merely missing would seem to have been retired
+            if is_work and not self._has_damage:
+                self._has_damage = True
+                where = f"the register {format_name(path)} in namespace {namespace!r}"
+                self._gaps[f"the work that has {where} is damaged, or from a newer release"] = None
         return []
 
     def _read_job(self, namespace: str, path: tuple[str, ...], register: Register) -> JobStatus:
@@ -162,8 +186,7 @@ class WorkReader:
             traces += self._inspector.marks_on(namespace, cooldown_path(path)).marks
         return replace(status, unrecorded_by=find_unrecorded_start(record, traces, clock_ms))
 
-    def _read_spread(self, namespace: str, paths: Paths, register: Register) -> SpreadStatus:
-        plan = formats.decode_plan(register.data)
+    def _read_spread(self, namespace: str, paths: Paths, plan: Plan) -> SpreadStatus:
         page = self._describe(namespace, paths.members)
         if page.cursor:
             self._gaps["a spread has too many replicas to read"] = None

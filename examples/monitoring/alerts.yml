@@ -132,14 +132,14 @@ groups:
       # until a complete reading shows that it has been retired, or until the exporter has been removed for a day.
       - alert: LessorWorkNotRunning
         expr: >-
-          min by (job, kind, lessor_namespace, name) (avg_over_time(lessor_work_healthy[3m])) <= 0.5
+          min by (job, kind, lessor_namespace, name) (avg_over_time(lessor_work_healthy[3m]) or lessor_work_healthy) <= 0.5
           or (
             max by (job, kind, lessor_namespace, name) (ALERTS{alertname="LessorWorkNotRunning", alertstate="firing"})
             and on (job, kind, lessor_namespace, name) min_over_time(lessor_work_healthy[3m]) == 0
           ) or (
             max by (job, kind, lessor_namespace, name) (ALERTS{alertname="LessorWorkNotRunning", alertstate="firing"})
             unless on (job, kind, lessor_namespace, name) lessor_work_healthy
-            unless on (job) lessor_work_reading_complete == 1
+            unless on (job) (lessor_work_reading_complete == 1 and lessor_work_reading_age_seconds <= 180)
             and on (job) (up or last_over_time(lessor_work_reading_complete[1d]))
           )
         for: 5m
@@ -156,8 +156,8 @@ groups:
 
       - alert: LessorWorkUnknown
         expr: >-
-          last_over_time(lessor_work_reading_age_seconds[3m]) > 180
-          or last_over_time(lessor_work_reading_complete[3m]) == 0
+          (last_over_time(lessor_work_reading_age_seconds[3m]) or lessor_work_reading_age_seconds) > 180
+          or (last_over_time(lessor_work_reading_complete[3m]) or lessor_work_reading_complete) == 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -66,7 +66,8 @@ def scenario(changes, *alerts):
 WORK, UNKNOWN, DOWN = "LessorWorkNotRunning", "LessorWorkUnknown", "LessorWorkExporterDown"
 STORIES = {
     # Each character is one minute. The exporter reports the work as healthy (+) or not (-), or has a complete reading
-    # without it (.) or an incomplete one (?). It fails a scrape (x), is no target ( ), or repeats an old reading (=).
+    # without it (.) or an incomplete one (?). It fails a scrape (x), is no target ( ), is not due for a scrape (~), or
+    # repeats an old reading (=).
     # Below, # means that the alert must be firing, _ that it must not, and a space allows either.
     "healthy": ("+" * 30, {}),
     "no exporter": (" " * 30, {}),
@@ -91,6 +92,11 @@ STORIES = {
     "scrapes that keep failing": (
         "--x--x--x--x--x--x--",
         {WORK: "_____ ##############"},
+    ),
+    "rare scrapes": (
+        "-~~~~-~~~~-~~~~?~~~~?~~~~",
+        {WORK: "_____ ###################",
+         UNKNOWN: "____________________ ####"},
     ),
     "an exporter that dies and restarts": (
         "--------xxxxxxxxxxxxxxx?----+++++",
@@ -127,6 +133,9 @@ def tell(name, story, expected, job="lessor-work"):
     """Convert a story to a test for promtool."""
     samples, reading, age = [], {}, 0
     for char in story:
+        if char == "~":
+            samples.append(dict.fromkeys(samples[-1], "_"))
+            continue
         age = age + 60 if char == "=" else 10
         if char != "=":
             reading = {"lessor_work_reading_complete": int(char != "?")} if char in "+-.?" else {}
@@ -172,6 +181,14 @@ def test_silence_never_looks_like_running_work(tmp_path, name):
 def test_an_exporter_that_has_been_reached_may_have_any_job(tmp_path):
     names = ("an exporter that dies and restarts", "a target that disappears")
     check(tmp_path, [tell(name, *STORIES[name], job="shop/locks") for name in names])
+
+
+@pytest.mark.deep
+def test_an_old_reading_of_another_exporter_proves_no_retirement(tmp_path):
+    test = tell("two exporters", "--------xxxxxxxx", {WORK: "_____ ##########", UNKNOWN: "_______  #######"})
+    other = tell("", ".===============", {})["input_series"]
+    test["input_series"] += [each | {"series": each["series"].replace("web1", "web2")} for each in other]
+    check(tmp_path, [test])
 
 
 def check(tmp_path, tests):

@@ -1,24 +1,33 @@
 """`/api/work` and `/metrics` report the work from one series of readings, and never pass silence off as good news."""
 
 import asyncio
+import json
 import shlex
 import sys
 import threading
+from contextlib import ExitStack, nullcontext
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
+from starlette.testclient import TestClient
 
 import lessor
 import lessor.web.work
 from lessor.client.aio.work_reader import WorkReader
 from lessor.client.errors import Unavailable
+from lessor.client.sansio.spread.formats import ID_BYTES, MemberData, Paths, Phase, encode_plan
+from lessor.client.sansio.work.job_record import to_record_path
+from lessor.client.sansio.work.reading import Reading
+from lessor.client.sansio.work.spreads import SpreadStatus
+from lessor.client.sansio.work.states import State
+from lessor.web import make_app
 from lessor.web.api import work as work_api
 from lessor.web.work import monitor
 
 from ..cli.commands import run_main
-from ..cli.test_work import make_run, record_job, spreading
+from ..cli.test_work import make_run, record_job, spreading, store
 from ..docs.manual import page_with
-from ..support.nodes import running_node
+from ..support.nodes import node_ports, running_node, wait_ports_released
 from ..support.waiting import until
 from .conftest import run_app
 from .helpers import call_api
@@ -174,6 +183,68 @@ def test_an_incomplete_reading_says_so(client, web, monkeypatch, caplog):
     assert caplog.text.count("incomplete: only 1 jobs") == 1
 
 
+@pytest.mark.parametrize("data", [b'{"lessor_job":1,"overd', b'{"lessor_job":2}'])
+def test_a_damaged_record_is_no_retirement(client, web, data):
+    for name in ("report", "backup"):
+        record_job(client, name)
+    store(client, to_record_path(("report",)), data)
+    store(client, ("shop", "plan", "current"), b"an application's own")
+    listed = call_api(web, "GET", "/api/work")
+    assert [each["name"] for each in listed["work"]] == ["backup"]
+    assert ["('report', '.lessor-job')" in gap for gap in listed["gaps"]] == [True]
+    assert scrape(web)[COMPLETE] == 0
+
+
+def test_no_stored_data_stops_the_reading_of_other_work(client, web):
+    run = {"holder": "\ud800", "token": 1, "started_ms": 1, "error": "\ud800"}
+    record = {"lessor_job": 1, "overdue_after_ms": 1, "first_ms": 1, "failures": 1, "failure": run}
+    store(client, to_record_path(("report",)), json.dumps(record).encode())
+    paths = Paths(("deep",) * 30)  # which leaves no room for the path of a list
+    store(client, paths.plan, encode_plan({}, ()))
+    member = MemberData(bytes(ID_BYTES), Phase.READY, 1, bytes(16), list_parts=1)
+    client.acquire(lessor.read(*paths.members), data=member.encode())
+    listed = call_api(web, "GET", "/api/work")
+    assert ([each["name"] for each in listed["work"]], listed["complete"]) == (["report"], False)
+
+
+@pytest.mark.slow
+def test_the_work_of_a_replaced_cluster_is_found_at_once():
+    with ExitStack() as first:
+        service = first.enter_context(running_node()).endpoints
+        with run_app(service) as web:
+            with lessor.connect(service) as client:
+                for number in range(10):
+                    record_job(client, f"old-{number}")
+            scrape_reading(web)
+            first.close()
+            wait_ports_released(service)
+            with running_node(port=node_ports(service)[0]), lessor.connect(service) as client:
+                record_job(client, "new")
+                until(lambda: ("lessor_work_healthy", "job", "default", "new") in scrape(web), "the job is found")
+
+
+@pytest.mark.parametrize("has_lifespan", [True, False])
+def test_the_readings_resume_on_another_event_loop(service, client, has_lifespan):
+    app = make_app(service)
+    for count in (1, 2):
+        record_job(client, f"job-{count}")
+        tester = TestClient(app, base_url="http://localhost")
+        with tester if has_lifespan else nullcontext():
+            assert len(tester.get("/api/work").json()["work"]) == count
+    with tester:  # closes the application's clients
+        pass
+
+
+def test_the_pause_grows_with_the_work_up_to_a_minute(monkeypatch):
+    monkeypatch.undo()
+
+    def pause(shards, slices=0):
+        spread = SpreadStatus("default", ("feeds",), State.OK, None, shards, shards, (), 0, is_listed=True)
+        return round(monitor.compute_pause(Reading((spread,)), slices))
+
+    assert [pause(10), pause(10_000), pause(10_000, slices=5), pause(100_000)] == [5, 30, 40, 60]
+
+
 def test_nothing_is_read_while_nobody_watches(client, web, readings, monkeypatch):
     record_job(client, "report")
     for path in ("/api/overview", "/api/work?name=report"):
@@ -183,8 +254,8 @@ def test_nothing_is_read_while_nobody_watches(client, web, readings, monkeypatch
     ended, run = threading.Event(), monitor.WorkMonitor._run
 
     async def run_and_report(*arguments):
+        asyncio.current_task().add_done_callback(lambda _: ended.set())
         await run(*arguments)
-        ended.set()
 
     monkeypatch.setattr(monitor.WorkMonitor, "_run", run_and_report)
     scrape_reading(web)

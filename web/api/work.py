@@ -56,8 +56,9 @@ class WorkApi:
         async def read() -> tuple[Latest, float]:
             began_ms = now_ms()
             async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
-                latest = Latest(await WorkReader(client, namespace).read_name(path), began_ms)
-            return latest, compute_pause(latest.age)
+                reader = WorkReader(client, namespace)
+                reading = await reader.read_name(path)
+            return Latest(reading, began_ms), compute_pause(reading, reader.slices_scanned)
 
         if not may_be_stale:
             return (await read())[0]
