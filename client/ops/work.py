@@ -42,15 +42,14 @@ def advise(work: Work) -> str:
         return "start its replicas"
     if not work.is_listed:
         return "if this lasts, read the replicas' logs; the function that lists the shards may fail or hang"
+    if work.cause in (None, Cause.STUCK) and work.state in (State.MOVING, State.UNOWNED) and _find_strangers(work):
+        advice = "stop the holder that is not a replica; it may be a former one whose handlers have not ended"
+        return advice if work.cause else f"if this lasts, {advice}"
     if work.cause is not None:
         return _SPREAD_REMEDIES[work.cause]
     if work.state == State.FAILING:
         return "find the traceback in the log of a replica with failing handlers"
-    if work.state == State.MOVING and len(work.replicas) < len(work.owners):
-        return (
-            "if this lasts, stop the holder that is not a replica; it may be a former one whose handlers have not ended"
-        )
-    return ""
+    return f"if this lasts, {_SPREAD_REMEDIES[Cause.STUCK]}" if work.state == State.MOVING else ""
 
 
 def find_register(work: Work) -> tuple[str, ...] | None:
@@ -92,7 +91,10 @@ def _advise_on_job(job: JobStatus) -> str:
         is_silent = job.now_ms - record.failure.started_ms > record.overdue_after_ms
         return f"{advice}, and check that the scheduler still starts the job" if is_silent else advice
     if job.state == State.OVERDUE:
-        return "check that the scheduler still starts it, that its command exists, and that it still has the option"
+        return (
+            "check that the scheduler still starts it, that its command exists, "
+            "and that it still has `overdue_after` or --overdue-after"
+        )
     return ""
 
 
@@ -134,11 +136,15 @@ def _summarize_spread(spread: SpreadStatus) -> str:
         text += "; the others are not being handed over"
     else:
         text += f" by {pluralize(len(replicas), 'replica')}"
-    if strangers := [each for each in spread.owners if each.data is None and each.is_responsive]:
+    if strangers := _find_strangers(spread):
         text += f"; {_quote(strangers[0].holder)} holds {strangers[0].load} but is not a replica"
     if reports := spread.failures:
         text += f"; {pluralize(spread.failing, 'handler')} failing, {describe_failures(reports[0], spread.clock_ms)}"
     return text
+
+
+def _find_strangers(spread: SpreadStatus) -> list[Owner]:
+    return [each for each in spread.owners if each.data is None and each.is_responsive]
 
 
 def describe_failures(report: Failures, clock_ms: int) -> str:

@@ -150,6 +150,7 @@ groups:
             {{ if eq $labels.kind "job" }}is overdue{{ else }}has shards that are not running{{ end }}.
           # The replacement keeps a name from ending its quotes in a shell.
           description: >-
+            {{ if eq $labels.kind "spread" }}If its state is "moving", the hand-over is stuck. {{ end -}}
             This command gives the cause, and says how to cure it or to retire the {{ $labels.kind }}:
             lessor show --namespace='{{ reReplaceAll `['\\]` `'\$0'` $labels.lessor_namespace }}'
             --path '/{{ reReplaceAll `['\\]` `'\$0'` $labels.name }}'
@@ -164,10 +165,10 @@ groups:
           summary: "{{ $labels.instance }} has no recent and complete reading of the jobs and spreads."
           description: Some of them may have stopped without an alert. The log of `lessor web` gives the reason.
 
-      # An exporter is expected if its job is named lessor-work, or has had one in the last day.
+      # An exporter is expected if its job's name begins with lessor-work, or if the job has had one in the last day.
       - alert: LessorWorkExporterDown
         expr: >-
-          group by (job) (up{job="lessor-work"} or last_over_time(lessor_work_reading_complete[1d]))
+          group by (job) (up{job=~"lessor-work.*"} or last_over_time(lessor_work_reading_complete[1d]))
           unless on (job) lessor_work_reading_complete
         for: 2m
         labels: {severity: warning}
@@ -175,4 +176,5 @@ groups:
           summary: "Prometheus gets no metrics from `lessor web` for its job {{ $labels.job }}."
           description: >-
             Jobs and spreads may have stopped without an alert. Start `lessor web`, or look at Prometheus's page of
-            targets: status 401 means a wrong access token, and 403 means that --origin lacks the target's name.
+            targets. Status 401 means a wrong access token, 403 that --origin lacks the target's name, and 404 that
+            metrics_path lacks the --path-prefix.

@@ -129,7 +129,7 @@ STORIES = {
 }  # fmt: skip
 
 
-def tell(name, story, expected, job="lessor-work"):
+def tell(name, story, expected, job="lessor-work-eu"):
     """Convert a story to a test for promtool."""
     samples, reading, age = [], {}, 0
     for char in story:

@@ -49,6 +49,7 @@ def configure_prometheus(directory, port):
     rules = (ROOT / "examples/monitoring/alerts.yml").read_text(encoding="utf-8")
     (directory / "alerts.yml").write_text(re.sub(r"(\[\d+|for: \d+)m", r"\1s", rules), encoding="utf-8")
     config = yaml.safe_load(CONFIG.replace("web1:9009", f"{HOST}:{port}"))
+    del config["scrape_configs"][0]  # the nodes
     config["global"] = {"scrape_interval": "500ms", "evaluation_interval": "500ms"}
     (directory / "prometheus.yml").write_text(json.dumps(config))
 

@@ -74,6 +74,13 @@ def team(cluster: Keyed, request: pytest.FixtureRequest, monkeypatch: pytest.Mon
         yield made
 
 
+@pytest.mark.slow
+def test_a_namespace_whose_work_is_hidden_does_not_look_empty(team: Team) -> None:
+    web = team.serve()
+    assert call_api(web, "GET", f"/api/work?namespace={team.name}")["work"] == []
+    assert call_api(web, "GET", "/api/work?namespace=other", expected_status=403)["code"] == "not_allowed"
+
+
 @pytest.mark.parametrize("in_url", mostly_slow([True, False]))
 def test_everything_works_in_the_namespace(team: Team, *, in_url: bool) -> None:
     web, cold = team.serve(in_url=in_url), team.serve(in_url=in_url)

@@ -5,6 +5,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 
+from ...client.aio.inspector import Inspector
 from ...client.aio.work_reader import WorkReader
 from ...client.clock import now_ms
 from ...client.ops.work import find_register, serialize_work
@@ -39,6 +40,10 @@ class WorkApi:
             if latest.error is not None:
                 raise latest.error.with_traceback(None)
         work, gaps = _select(latest.reading, namespace, path), latest.reading.gaps
+        if namespace and not path and not work:
+            # The reading just omits what the key may not see. Any listing of the namespace makes the leader say so.
+            async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
+                await Inspector(client).marks_below(namespace, (), 1)
         return JSONResponse(
             {"work": list(map(_serialize, work)), "complete": not gaps, "gaps": gaps, "age": latest.age}
         )

@@ -19,7 +19,8 @@ const PAGE_SIZE = 50;
 const NO_WORK = html`
   No work is listed. A spread appears once a replica has started, and a rate limit while calls are waiting for it.
   A job appears once it has started with <code>overdue_after="26h"</code> or <code>--overdue-after 26h</code>, which
-  states the longest acceptable time between two successes.
+  states the longest acceptable time between two successes. Work that the key of <code>lessor web</code> may not see is
+  left out.
 `;
 
 export function workPage() {
