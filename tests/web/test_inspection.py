@@ -173,6 +173,21 @@ def test_an_overview_of_many_leases_is_reused_although_they_fit_in_one_slice(
     assert counts == [0, 1, 1]
 
 
+@pytest.mark.parametrize("route", ["timeline", "activity"])
+def test_a_chart_of_many_leases_is_reused_for_longer(
+    web: WebClient, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, route: str
+) -> None:
+    monkeypatch.setattr(inspection, "CACHE_TTL_MIN_S", 0)
+    monkeypatch.setattr(inspection, "CACHE_TTL_PER_INTERVAL_S", 1e-9)
+    monkeypatch.setattr(inspection, "INTERVALS_PER_CLAIM", 10**12)
+    monkeypatch.setattr(inspection.limits, "TIMELINE_CLAIMS_MAX", 2)
+    url, bodies = f"/api/{route}?namespace={client.namespace}", []
+    for name in "abc":
+        client.acquire(name)
+        bodies.append(web.request("GET", url, None, {"Cache-Control": "max-stale"})[2])
+    assert bodies[0] != bodies[1] == bodies[2]
+
+
 def test_views_that_need_a_newer_cluster_say_so(web: WebClient, monkeypatch: pytest.MonkeyPatch) -> None:
     pretend_not_upgraded(monkeypatch)
     for route in ("timeline", "activity", "claims/1/blockers"):

@@ -10,6 +10,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from ...client.aio.inspector import Inspector, Verdicts
+from ...client.errors import NotAllowed
 from ...client.ops.marks import serialize_mark
 from ...core import limits
 from ...core.bookkeeping import MARKER_PREFIX
@@ -49,10 +50,10 @@ CACHE_TTL_PER_SLICE_S: Final = 2.0
 CACHE_TTL_PER_INTERVAL_S: Final = 0.000_3
 """The same for timelines and activity, which take one or two microseconds per hold or wait."""
 
-OVERVIEW_SCANS: Final = 3
-OVERVIEW_CLAIMS_MAX: Final = 10_000
-"""An overview scans the claims about this many times, which is costly even if they fit in one slice. Only so many of
-them count, so that it is kept for more than nine seconds only if it took many slices."""
+INTERVALS_PER_CLAIM: Final = 4
+CLAIMS_WEIGHED_MAX: Final = 10_000
+"""A current claim costs an overview or a chart several times as much as a past interval, even within one slice. Only so
+many count, which keeps a result for 12 seconds."""
 
 View = Callable[[Request, Inspector], Awaitable[tuple[Json, int]]]
 """Computes a response, and returns it with the number of holds and waits that the leader examined for it."""
@@ -172,7 +173,7 @@ def _parse_cursor(text: str) -> Bound:
 async def get_overview(request: Request, inspector: Inspector) -> tuple[Json, int]:
     namespace, _ = _parse_location(request)
     overview = await inspector.overview(namespace)
-    return serialize_overview(overview), OVERVIEW_SCANS * min(overview.held + overview.waiting, OVERVIEW_CLAIMS_MAX)
+    return serialize_overview(overview), _weigh_claims(overview.held + overview.waiting)
 
 
 async def get_session(request: Request, inspector: Inspector) -> tuple[Json, int]:
@@ -197,13 +198,29 @@ async def get_timeline(request: Request, inspector: Inspector) -> tuple[Json, in
     if not await inspector.supports(versions.USERS_ONLY_SEARCHES):  # an older leader omits nothing by itself
         query = replace(query, exclude=(MARKER_PREFIX,))
     timeline = await read_timeline(inspector, query)
-    return serialize_timeline(timeline), timeline.scanned
+    return serialize_timeline(timeline), await _weigh_chart(inspector, query.scope, timeline.scanned)
 
 
 async def get_activity(request: Request, inspector: Inspector) -> tuple[Json, int]:
     query = ReadActivity(_parse_scope(request), _get_uint(request, "buckets", DEFAULT_BUCKETS))
     activity, scanned = await read_activity(inspector, query)
-    return serialize_activity(activity), scanned
+    return serialize_activity(activity), await _weigh_chart(inspector, query.scope, scanned)
+
+
+async def _weigh_chart(inspector: Inspector, scope: Scope, intervals: int) -> int:
+    """A chart reports only how many intervals it has examined, so ask how many of them can be current claims."""
+    if intervals < limits.TIMELINE_CLAIMS_MAX:
+        return intervals
+    try:
+        query = Search("namespaces", SORT_ORDERS["namespaces"][0], namespace=scope.namespace)
+        namespaces = (await inspector.search(query, limits.LIST_PAGE_MAX)).rows
+    except NotAllowed:
+        return intervals
+    return max(intervals, _weigh_claims(sum(info.claims for info in namespaces)))
+
+
+def _weigh_claims(count: int) -> int:
+    return INTERVALS_PER_CLAIM * min(count, CLAIMS_WEIGHED_MAX)
 
 
 async def get_history(request: Request, inspector: Inspector) -> tuple[Json, int]:
