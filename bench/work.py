@@ -6,9 +6,8 @@ requests of one open page of the dashboard. Unrelated registers are added betwee
 
 Each row has two phases, which last for whole intervals between readings. In the first, a bystander in its own process
 takes and releases a lock 20 times a second, and a *new job* runs just after a reading has ended. The time until
-`/metrics` has that job is close to the worst case, to which a scraper adds its own interval. For the Work page, that
-reading is the first, which the longest pause follows. The second phase has no bystander, and measures the leader's
-*CPU* share, less that of the row in which nobody is watching.
+`/metrics` has that job is close to the worst case, to which a scraper adds its own interval. The second phase has no
+bystander, and measures the leader's *CPU* share, less that of the row in which nobody is watching.
 
 The *first reading* searches all registers, as the reader does again every ten minutes. It has a bystander, whose cost
 is subtracted. Its share of ten minutes is added to the CPU share in the column *With the search*.
@@ -19,13 +18,11 @@ import re
 import sys
 import threading
 import time
-import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
-from http import HTTPStatus
 from urllib.parse import urljoin
 from uuid import uuid4
 
@@ -129,12 +126,7 @@ class Exporter:
             self.wait_for_reading()
 
     def _has_new_reading(self) -> bool:
-        try:
-            self.metrics = fetch(self._api, "/metrics")
-        except urllib.error.HTTPError as error:
-            if error.code != HTTPStatus.SERVICE_UNAVAILABLE:
-                raise
-            return False
+        self.metrics = fetch(self._api, "/metrics")
         values = dict(re.findall(r"^lessor_work_reading_(\w+) (\S+)$", self.metrics, re.MULTILINE))
         if not float(values.get("complete", 0)):
             return False
