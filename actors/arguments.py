@@ -4,11 +4,11 @@ import inspect
 import os
 import re
 from collections.abc import Mapping
-from datetime import timedelta
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from ..core.durations import to_seconds
 from ..core.endpoints import parse_cluster
 from ..core.errors import BadRequest, LessorError
 from ..core.extras import explain_install
@@ -132,10 +132,10 @@ def validate_callback(value: Any) -> None:
 
 def validate_timeout(value: Any) -> float:
     """Return a timeout in seconds. None means no timeout."""
-    seconds = value.total_seconds() if isinstance(value, timedelta) else float("inf") if value is None else value
+    seconds: Any = float("inf") if value is None else to_seconds(value, "timeout")
     if (_is_int(seconds) or isinstance(seconds, float)) and seconds >= 0:
         return float(seconds)
-    raise BadRequest(f"timeout must be a non-negative number of seconds, a timedelta or None, got {value!r:.80}")
+    raise BadRequest(f"timeout must be a non-negative duration or None, got {value!r:.80}")
 
 
 def validate_type(name: str, value: Any, kind: type) -> Any:

@@ -11,12 +11,12 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import replace
-from datetime import timedelta
 from pathlib import Path
 from typing import Any, Final, Self
 
 from ..core.diagnostics.conditions import prevents_readiness
 from ..core.diagnostics.diagnosis import EXIT_TIMEOUT_S
+from ..core.durations import Duration
 from ..core.endpoints import LOOPBACK
 from ..core.errors import BadRequest
 from ..core.wire.requests import Condition
@@ -155,7 +155,7 @@ class Embedded:
         """Whether the node is a running member that knows the leader and keeps up with the log, as for /readyz."""
         return not any(map(prevents_readiness, self.conditions)) and self.running
 
-    def wait_ready(self, timeout: float | timedelta | None = None) -> None:
+    def wait_ready(self, timeout: Duration | None = None) -> None:
         """Wait until the node is `ready`, which requires a quorum.
 
         Raises:
@@ -164,7 +164,7 @@ class Embedded:
         for delay_s in self._poll_ready(timeout):
             time.sleep(delay_s)
 
-    async def wait_ready_async(self, timeout: float | timedelta | None = None) -> None:  # noqa: ASYNC109 - the error explains the delay
+    async def wait_ready_async(self, timeout: Duration | None = None) -> None:  # noqa: ASYNC109 - the error explains the delay
         """Like `wait_ready`, but for asyncio."""
         for delay_s in self._poll_ready(timeout):
             await asyncio.sleep(delay_s)
@@ -203,7 +203,7 @@ class Embedded:
     def _is_inherited(self) -> bool:
         return os.getpid() != self._owner_pid
 
-    def _poll_ready(self, timeout: float | timedelta | None) -> Iterator[float]:
+    def _poll_ready(self, timeout: Duration | None) -> Iterator[float]:
         """Yield the time to sleep before the next check, until the node is ready."""
         timeout_s = arguments.validate_timeout(timeout)
         deadline, name = time.monotonic() + timeout_s, f"node {self._node.config.node}"

@@ -17,7 +17,7 @@ import tooz
 from oslo_utils import netutils
 from tooz import coordination, locking, utils
 
-from ..client.durations import parse_seconds, to_milliseconds
+from ..client.durations import to_milliseconds
 from ..client.errors import AcquireTimeout, LessorError, NotHeldError, Unavailable
 from ..client.resources import read, write
 from ..client.shared.client import IMPLICIT_NAMESPACE
@@ -28,6 +28,7 @@ from ..client.sync.client import Client, Lease, Lock
 from ..client.sync.recipes.election import Leadership
 from ..client.sync.recipes.group import Group
 from ..core import limits
+from ..core.durations import parse_seconds
 from ..core.endpoints import split_url
 
 T = TypeVar("T")

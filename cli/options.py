@@ -5,8 +5,8 @@ import os
 from collections.abc import Callable
 from functools import partial
 
-from ..client.durations import parse_seconds
 from ..client.shared.settings import warn_about_url
+from ..core.durations import parse_seconds
 from ..core.endpoints import DEFAULT_ENDPOINTS, DEFAULT_PORT, split_url
 from ..core.errors import BadRequest
 from ..core.text import format_command

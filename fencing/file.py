@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from ..core import limits
+from ..core.durations import Duration, to_seconds
 from ..core.errors import BadRequest, Corrupt
 from ..platforms.file_locks import lock, try_lock
 from ..platforms.fsync import sync_directory, sync_file
@@ -47,15 +48,15 @@ class FileGate:
     Names are never evicted, so the directory grows by one file per name.
     """
 
-    def __init__(self, directory: str | Path, *, timeout: float = limits.FENCE_WAIT_MS / 1000) -> None:
-        """Store tokens in `directory`, creating it on demand. Wait at most `timeout` seconds for other processes.
+    def __init__(self, directory: str | Path, *, timeout: Duration = limits.FENCE_WAIT_MS / 1000) -> None:
+        """Store tokens in `directory`, creating it on demand. Wait at most `timeout` for other processes.
 
         Raises:
             BadRequest: the platform is Windows, which cannot replace a file that is open.
         """
         require_posix("the file guard", "SqlGuard with SQLite")
         self._directory = Path(directory)
-        self._timeout = timeout
+        self._timeout = to_seconds(timeout, "timeout")
 
     def admit(self, name: str, token: int) -> None:
         """Check the token and record it durably.
@@ -138,8 +139,8 @@ class FileGuard:
     If a process is paused during a check, the others get `GuardBusy` after the timeout, ten seconds by default.
     """
 
-    def __init__(self, path: str | Path, *, timeout: float = limits.FENCE_WAIT_MS / 1000) -> None:
-        """Guard the file at `path`, which need not exist yet. Wait at most `timeout` seconds for other processes."""
+    def __init__(self, path: str | Path, *, timeout: Duration = limits.FENCE_WAIT_MS / 1000) -> None:
+        """Guard the file at `path`, which need not exist yet. Wait at most `timeout` for other processes."""
         self._path = Path(os.path.realpath(path))  # symlinks share the tokens of their target
         self._fence_dir = self._path.with_name(f"{self._path.name}.fence")
         self._gate = FileGate(self._fence_dir, timeout=timeout)

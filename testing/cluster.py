@@ -15,6 +15,7 @@ from ..client.shared.settings import current_settings, resolve
 from ..client.sync.client import Client, connect
 from ..client.views import LeaseView
 from ..core import limits
+from ..core.durations import Duration, to_seconds
 from ..core.errors import BadRequest
 from ..platforms.fd_limits import ensure_fd_limit, estimate_node_fds
 from ..platforms.posix import require_posix
@@ -117,13 +118,13 @@ class Cluster:
         """Return the status of every running node that is not paused, regardless of partitions."""
         return self._launcher.status()
 
-    def wait_for_leader(self, timeout: float = TIMEOUT_S, *, other_than: int = 0) -> int:
+    def wait_for_leader(self, timeout: Duration = TIMEOUT_S, *, other_than: int = 0) -> int:
         """Wait until a majority follows a leader, and return its node ID.
 
         Raises:
             ClusterFailed: the wait timed out, or a node exited unexpectedly.
         """
-        return self._launcher.wait_for_leader(timeout, other_than=other_than)
+        return self._launcher.wait_for_leader(to_seconds(timeout, "timeout"), other_than=other_than)
 
     # --- faults ------------------------------------------------------------------------------------------------------
 

@@ -148,7 +148,7 @@ def lock(
     ...     @lessor.aio.lock(lambda user_id: ("users", user_id))  # one lock for each user
     ...     async def charge(user_id, amount):
     ...         return f"charged {amount}"
-    ...     print(await asyncio.shield(charge(42, 100)))  # see "Cancellation" in the manual
+    ...     print(await asyncio.shield(charge(42, 100)))  # docs/reference/runtimes.md#cancellation
     >>> run(example)
     True
     charged 100

@@ -167,7 +167,7 @@ def once(
     ...     @lessor.aio.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=40)
     ...     async def handle(event_id):
     ...         return "handled"
-    ...     # A view needs the manual's helper instead of a bare shield.
+    ...     # A view needs more than a bare shield; see docs/reference/runtimes.md#cancellation.
     ...     print([await asyncio.shield(handle(event_id)) for event_id in (1, 1, 2)])
     >>> run(example)
     ['handled', SKIPPED, 'handled']

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import zmq
 
+from ...core.durations import Duration, to_seconds
 from ...platforms import native
 from ..errors import LessorError
 from .process import check_fork
@@ -179,10 +180,10 @@ class Event(_ThreadingEvent):
     def clear(self) -> None:
         self._flag = False
 
-    def wait(self, timeout: float | None = None) -> bool:
+    def wait(self, timeout: Duration | None = None) -> bool:
         """Wait until the event is set. Return False on timeout."""
         check_fork()
-        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        deadline = math.inf if timeout is None else time.monotonic() + to_seconds(timeout, "timeout")
         waiter = Latch()
         self._waiters.append(waiter)
         try:

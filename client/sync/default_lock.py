@@ -142,7 +142,7 @@ def lock(
     >>> @lessor.lock(lambda user_id: ("users", user_id))  # one lock for each user
     ... def charge(user_id, amount):
     ...     return f"charged {amount}"
-    >>> print(charge(42, 100))  # see "Cancellation" in the manual
+    >>> print(charge(42, 100))  # docs/reference/runtimes.md#cancellation
     charged 100
     """
     client = ClientRef(LeaseClient)

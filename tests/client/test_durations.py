@@ -1,10 +1,15 @@
 """Durations written as text."""
 
+from datetime import timedelta
+from functools import partial
+
 import pytest
 
 from lessor.cli.output import format_duration
-from lessor.client.durations import parse_seconds, to_milliseconds
+from lessor.client.durations import to_milliseconds
+from lessor.core.durations import parse_seconds
 from lessor.core.errors import BadRequest
+from lessor.fencing import FileGate, FileGuard
 
 
 @pytest.mark.parametrize(
@@ -38,3 +43,18 @@ def test_a_path_segment_is_not_mistaken_for_a_ttl() -> None:
     """This is what `client.lock("users", "42")` passes as the TTL."""
     with pytest.raises(BadRequest, match="a string like '1m30s' or a timedelta, got str '42', which has no unit"):
         to_milliseconds("42")
+
+
+@pytest.mark.parametrize(("short", "long"), [("1ms", "1m"), (timedelta(milliseconds=1), timedelta(minutes=1))])
+def test_waits_take_every_kind_of_duration(node, client, short, long) -> None:
+    node.wait_ready(long)
+    with client.lock("x") as lease:
+        assert [event.wait(short) for event in (lease.lost, lease.ended, lease.contended)] == [False] * 3
+
+
+def test_every_timeout_explains_a_missing_unit(node, client, tmp_path) -> None:
+    with client.lock("x") as lease:
+        guards = [partial(guard, tmp_path / "fence") for guard in (FileGate, FileGuard)]
+        for call in (node.wait_ready, lease.lost.wait, *guards):
+            with pytest.raises(BadRequest, match="'30', which has no unit"):
+                call(timeout="30")

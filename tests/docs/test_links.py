@@ -10,7 +10,10 @@ from .manual import PAGES
 
 LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)")
 FILE = re.compile(rf"`((?:{'|'.join([*PACKAGES, 'tests', 'bench', 'examples'])})/[\w/*.-]*)`")
-CITATION = re.compile(r"""\b(docs/[\w/-]+\.md)(?:#([\w-]+))?(?:[,.]? "([^"]+)"(?: and "([^"]+)")?)?""")
+HEADINGS = r'"[^"\n]+"(?: and "[^"\n]+")?'
+CITATION = re.compile(rf"(?:({HEADINGS}) (?:in|of) )?\b(docs/[\w/-]+\.md)(?:#([\w-]+))?(?:[,.]? ({HEADINGS}))?")
+VAGUE_CITATION = re.compile(rf"{HEADINGS} (?:in|of) the (?:manual|guide|docs)")
+STRING_BREAK = re.compile(r"""["']\n\s*f?["']""")
 
 
 def anchors(page: str) -> set[str]:
@@ -49,18 +52,39 @@ def test_named_files_exist(page: str) -> None:
     assert [name for name in FILE.findall(PAGES[page].text) if not list(ROOT.glob(name))] == []
 
 
+def list_broken_citations(text: str) -> list[str]:
+    text = re.sub(r"\s*\n\s*(?:# )?", " ", STRING_BREAK.sub("", text)).replace('\\"', '"')
+    broken = VAGUE_CITATION.findall(text)
+    for citation in CITATION.finditer(text):
+        before, page, anchor, after = citation.groups("")
+        headings = {*re.findall(r'"(.+?)"', before + after)}
+        if page not in PAGES or anchor not in {"", *anchors(page)} or not headings <= {*PAGES[page].headings}:
+            broken.append(citation[0])
+    return broken
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "see docs/operations/nowhere.md",
+        "see docs/operations/local.md#nowhere",
+        '(docs/operations/local.md, "Errors" and "Nowhere")',
+        """f"to restore "\n    'one, see "Nowhere" in docs/operations/local.md'""",
+        '"see docs/operations/"\n    "nowhere.md"',
+        '# see "Errors" in the manual',
+    ],
+)
+def test_each_kind_of_broken_citation_is_found(text: str) -> None:
+    assert len(list_broken_citations(text)) == 1
+
+
 @pytest.mark.slow
 def test_pages_and_headings_cited_in_the_sources_exist() -> None:
-    citations = [
-        (name_of(path), *citation)
-        for path in project_files()
-        if path.suffix not in {".md", ".png", ".bin"} and not path.is_relative_to(ROOT / "tests/released/examples")
-        for citation in CITATION.findall(path.read_text(encoding="utf-8", errors="replace"))
-    ]
-    assert citations
     broken = [
-        (source, page, anchor, *headings)
-        for source, page, anchor, *headings in citations
-        if page not in PAGES or not {anchor} <= {"", *anchors(page)} or not {*headings} <= {"", *PAGES[page].headings}
+        (name_of(path), citation)
+        for path in project_files()
+        if path.suffix not in {".md", ".png", ".bin"} and path != Path(__file__).resolve()
+        if not path.is_relative_to(ROOT / "tests/released/examples")
+        for citation in list_broken_citations(path.read_text(encoding="utf-8", errors="replace"))
     ]
     assert broken == []

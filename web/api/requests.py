@@ -7,9 +7,9 @@ from typing import Any, Final
 from starlette.requests import Request
 
 from ...client.aio.client import Client, Lease
-from ...client.durations import parse_seconds
 from ...client.resources import read, units, write
 from ...core import limits
+from ...core.durations import parse_seconds
 from ...core.errors import BadRequest
 from ...core.wire.resources import Resource
 from ..callers import format_http_holder, get_caller_host
