@@ -58,7 +58,7 @@ spec:
                 matchLabels: {app: lessor}
       containers:
         - name: lessor
-          image: registry.example.com/lessor:0.11.0
+          image: registry.example.com/lessor:0.12.0
           # pod ordinals start at 0, node IDs at 1
           command: [sh, -c, 'exec lessor serve --node-id $((${HOSTNAME##*-} + 1))']
           env:

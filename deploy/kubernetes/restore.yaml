@@ -10,7 +10,7 @@ spec:
   securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
   containers:
     - name: restore
-      image: registry.example.com/lessor:0.11.0
+      image: registry.example.com/lessor:0.12.0
       command: [sleep, "3600"]
       workingDir: /data
       volumeMounts:

@@ -36,7 +36,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
       containers:
         - name: lessor
-          image: registry.example.com/lessor:0.11.0
+          image: registry.example.com/lessor:0.12.0
           command: # `kubectl scale` or an autoscaler can add pods, but they refuse to start
             - sh
             - -c

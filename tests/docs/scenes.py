@@ -180,6 +180,13 @@ def marks(terminal: Terminal) -> None:
             client.rate_limit("api", 10, per="1h")(lambda: None)()
 
 
+def permits_of_a_user(terminal: Terminal) -> None:
+    server(terminal)
+    with connect() as client:
+        for _ in range(2):
+            client.rate_limit(("api", "alice"), 2, per="1h")(lambda: None)()
+
+
 def new_job(terminal: Terminal) -> None:
     server(terminal)
     terminal.export(LESSOR_HOLDER="web-1:4107")

@@ -24,6 +24,7 @@ SCENES: dict[str, Scene] = {
     "$ lessor init --endpoints lessor://h1,h2,h3": scenes.empty_cluster,
     "lessor init": scenes.empty_server,
     "$ lessor ls --marks": scenes.marks,
+    "$ lessor break api": scenes.permits_of_a_user,
     "--marks --reason": scenes.marks,
     "$ lessor show --path webhook/": scenes.marks,
     "$ lessor ls --work": scenes.work,

@@ -124,7 +124,7 @@ def test_a_busy_user_does_not_hold_up_the_others(names: dict[str, Any]) -> None:
 def test_a_pause_holds_up_every_call_until_it_ends(names: dict[str, Any]) -> None:
     run_page_of(example("def pause("), names)
     paused_at = time.monotonic()
-    names["pause"](1)
+    names["pause"]("1")  # a header is text
     with ThreadPoolExecutor(5) as pool:
         assert min(pool.map(names["call_after_pause"], [time.monotonic] * 5)) >= paused_at + 1
 

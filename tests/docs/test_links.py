@@ -10,7 +10,7 @@ from .manual import PAGES
 
 LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)")
 FILE = re.compile(rf"`((?:{'|'.join([*PACKAGES, 'tests', 'bench', 'examples'])})/[\w/*.-]*)`")
-HEADINGS = r'"[^"\n]+"(?: and "[^"\n]+")?'
+HEADINGS = r'"[A-Z`][^"]+"(?: and "[^"]+")?'
 CITATION = re.compile(rf"(?:({HEADINGS}) (?:in|of) )?\b(docs/[\w/-]+\.md)(?:#([\w-]+))?(?:[,.]? ({HEADINGS}))?")
 VAGUE_CITATION = re.compile(rf"{HEADINGS} (?:in|of) the (?:manual|guide|docs)")
 STRING_BREAK = re.compile(r"""["']\n\s*f?["']""")

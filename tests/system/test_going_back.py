@@ -1,4 +1,4 @@
-"""Release 0.10.0 has the same state version, so it must open whatever this release has stored."""
+"""Releases 0.10.0 and 0.11.0 have the same state version, so they must open whatever this release has stored."""
 
 import os
 import subprocess
@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import lessor
+from lessor.client.sansio.work.job_record import decode_record, to_record_path
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.local.directory import LocalDirectory
 
@@ -15,15 +16,18 @@ from ..support.patience import python_path
 from ..support.releases import import_release
 from ..support.upgrades import wait_for_upgrade
 
-RELEASE = "0.10.0"
-
 pytestmark = pytest.mark.slow
 
 
+@pytest.fixture(scope="module", params=["0.11.0", pytest.param("0.10.0", marks=pytest.mark.deep)])
+def release(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def old(tmp_path_factory):
+def old(release, tmp_path_factory):
     """The environment variables with which Python imports the earlier release."""
-    package = sys.modules[import_release(RELEASE, tmp_path_factory.mktemp("release"))]
+    package = sys.modules[import_release(release, tmp_path_factory.mktemp("release"))]
     return {"PYTHONPATH": python_path(Path(package.__file__).parents[1])}
 
 
@@ -46,6 +50,7 @@ def fill(client):
     client.create_semaphore("workers", 4)
     client.pin("pinned", "an operator")
     charge(client, {"payment": 7})
+    client.singleton("report", overdue_after="1d")(lambda: None)()
     with client.rate_limit("geocoder", 1, per="1d"), client.lock("state") as lease:
         lease.write(b"day 6")
     return client.acquire("held", ttl=3600, detached=True, auto_renew=False)
@@ -56,6 +61,7 @@ def check_records(client, held):
     assert [(semaphore.path, semaphore.limit) for semaphore in client.semaphores()] == [(("workers",), 4)]
     assert len(client.pins()) == 1
     assert client.read_register("state").data == b"day 6"
+    assert decode_record(client.read_register(to_record_path(("report",))).data).success
     assert charge(client, "charged again") == {"payment": 7}
     with pytest.raises(lessor.AcquireTimeout), client.rate_limit("geocoder", 1, per="1d", timeout=0):
         pass
@@ -68,7 +74,7 @@ def list_releases(cluster):
     return [status.version for status in cluster.status().responses]
 
 
-def test_a_cluster_goes_back_one_node_at_a_time_and_keeps_its_locks(old):
+def test_a_cluster_goes_back_one_node_at_a_time_and_keeps_its_locks(release, old):
     with LocalCluster(3) as cluster:
         cluster.start()
         wait_for_upgrade(cluster.endpoint_of.values())
@@ -78,13 +84,13 @@ def test_a_cluster_goes_back_one_node_at_a_time_and_keeps_its_locks(old):
                 end(node)  # a killed node has to replay its journal
                 cluster.start(node, env=old)
                 cluster.wait_until_caught_up(node)
-            assert list_releases(cluster) == [RELEASE] * 3
+            assert list_releases(cluster) == [release] * 3
             renewed.renew()
             assert client.validate(held.token)
             check_records(client, held)
 
 
-def test_the_earlier_release_restores_a_backup(old, tmp_path):
+def test_the_earlier_release_restores_a_backup(release, old, tmp_path):
     with LocalCluster(1) as cluster:
         cluster.start()
         wait_for_upgrade([cluster.endpoints])
@@ -97,10 +103,10 @@ def test_the_earlier_release_restores_a_backup(old, tmp_path):
         cluster.start(env=old)
         with lessor.connect(cluster.endpoints) as client:
             check_records(client, held)
-        assert list_releases(cluster) == [RELEASE]
+        assert list_releases(cluster) == [release]
 
 
-def test_the_earlier_release_serves_a_local_directory(old, tmp_path, monkeypatch):
+def test_the_earlier_release_serves_a_local_directory(release, old, tmp_path, monkeypatch):
     monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "60")  # in case the test run is killed
     directory = LocalDirectory(tmp_path.resolve() / "locks")
     endpoint = f"local:{directory.path}"
@@ -108,7 +114,7 @@ def test_the_earlier_release_serves_a_local_directory(old, tmp_path, monkeypatch
         with lessor.connect(endpoint) as client:
             held = fill(client)
         directory.stop()
-        assert RELEASE in run(old, "status", "--endpoints", endpoint)
+        assert release in run(old, "status", "--endpoints", endpoint)
         with lessor.connect(endpoint) as client:
             check_records(client, held)
     finally:
