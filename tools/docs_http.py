@@ -8,8 +8,9 @@ import textwrap
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+from statistics import mode
 
-from lessor.web.api.openapi import Schema, build_spec
+from lessor.web.api.openapi import SCHEMAS, Schema, build_spec
 
 Row = tuple[str, ...]
 
@@ -20,7 +21,7 @@ LARGEST_SHOWN_LIMIT = 10**15
 """Higher limits only say that a number must fit in 64 bits."""
 
 COMMON_MIN = 2
-"""A parameter or field that is the same in this many places is described only once."""
+"""A parameter or field that has the same name and meaning in this many places is described only once."""
 
 INTRODUCTION = """\
 # HTTP reference
@@ -32,6 +33,7 @@ This page lists every [operation](#operations), [error code](#error-codes) and [
 description in OpenAPI 3.1 format from `GET /api/openapi.json`.
 
 - Request and response bodies are JSON. Integers can need 64 bits.
+- A successful response has status 200, unless another status is given.
 - Durations are in seconds. Fields whose names end in `_ms` are Unix times in milliseconds.
 - Parameters and request fields are optional unless they are marked as required. A parameter belongs in the query
   string unless it is marked as a header.
@@ -55,12 +57,16 @@ def render_page() -> str:
 
     parts = [INTRODUCTION, "## Operations"]
     parameters = [parameter for operation in operations.values() for parameter in operation["parameters"]]
-    common = find_common(parameter_row(parameter) for parameter in parameters if parameter["in"] != "path")
+    common = find_common(  # each listing has its own sort orders
+        parameter_row(parameter)
+        for parameter in parameters
+        if parameter["in"] != "path" and parameter["name"] != "sort"
+    )
     for title, operation in operations.items():
         parts += [f"### `{title}`", *render_operation(operation, common)]
     parts += [
         "## Common parameters",
-        table(PARAMETER_HEADER, common),
+        table(PARAMETER_HEADER, common.values()),
         "## Error codes",
         "Any operation can fail with an [Error](#error), whose `code` is one of these. Later releases may add codes.",
         table(("Code", "Status", "Meaning"), errors),
@@ -68,31 +74,39 @@ def render_page() -> str:
         *render_objects(schemas),
     ]
     page = "\n\n".join(filter(None, parts)) + "\n"
+    page = re.sub(r"docs/reference/(web\.md#[\w-]+)", r"[the guide](\1)", page)
     return re.sub(r"docs/(internals/\w+\.md#[\w-]+)", r"[the internals](../\1)", page)
 
 
-def find_common(rows: Iterable[Row]) -> list[Row]:
-    """Return the rows that recur. They are referred to by name, so only the most frequent of each name counts."""
+def find_common(rows: Iterable[Row]) -> dict[str, Row]:
+    """Return the rows that recur, by name. Of the meanings and types that a name has, the most frequent counts."""
+    rows = [(last_name(name), kind, meaning) for name, kind, meaning in rows]
     common: dict[str, Row] = {}
-    for row, count in Counter(rows).most_common():
-        if count >= COMMON_MIN:
-            common.setdefault(row[0], row)
-    return sorted(common.values())
+    for (name, meaning), count in Counter((name, meaning) for name, _, meaning in rows).most_common():
+        if count >= COMMON_MIN and name not in common:
+            common[name] = mode(row for row in rows if (row[0], row[2]) == (name, meaning))
+    return dict(sorted(common.items()))
 
 
-def render_operation(operation: Schema, common: list[Row]) -> Iterator[str]:
+def last_name(name: str) -> str:
+    """Turn `queues[].path` into `path`."""
+    return re.sub(r"`.*\.", "`", name)
+
+
+def render_operation(operation: Schema, common: dict[str, Row]) -> Iterator[str]:
     in_path = [parameter for parameter in operation["parameters"] if parameter["in"] == "path"]
     yield wrap(" ".join([operation["summary"], *map(describe_placeholder, in_path)]))
     yield wrap(operation.get("description", ""))
     status, response = next(iter(operation["responses"].items()))
     [(media_type, content)] = response["content"].items()
     stream = "a stream of " if media_type == "text/event-stream" else ""
-    yield f"**Response:** status {status}, with {stream}{render_type(content['schema'])}."
+    unusual_status = "" if status == "200" else f"status {status}, with "
+    yield f"**Response:** {unusual_status}{stream}{render_type(content['schema'])}."
     if body := operation.get("requestBody"):
         yield "**Request body:**" if body["required"] else "**Request body (optional):**"
         schema = body["content"]["application/json"]["schema"]
         yield wrap(schema.get("description", ""))
-        yield table(FIELD_HEADER, field_rows(schema, "", is_request=True))
+        yield table(FIELD_HEADER, merge_nested(field_rows(schema, "", is_request=True)))
 
     rows = [parameter_row(parameter) for parameter in operation["parameters"] if parameter not in in_path]
     yield from render_rows(PARAMETER_HEADER, rows, common)
@@ -103,6 +117,18 @@ def render_operation(operation: Schema, common: list[Row]) -> Iterator[str]:
 def describe_placeholder(parameter: Schema) -> str:
     meaning = parameter["description"]
     return f"`{{{parameter['name']}}}` is {meaning[0].lower()}{meaning[1:]}"
+
+
+def merge_nested(rows: Iterable[Row]) -> Iterator[Row]:
+    """Describe a nested field that repeats an outer one, with all its parts, by referring to the outer one."""
+    seen: set[Row] = set()
+    for name, kind, meaning in rows:
+        outer = re.sub(r"`\w+\[\]\.", "`", name)
+        if (outer, kind, meaning) not in seen:
+            yield name, kind, meaning
+        elif "." not in outer:
+            yield name, kind, f"The same as {outer}, for this item"
+        seen.add((name, kind, meaning))
 
 
 def parameter_row(parameter: Schema) -> Row:
@@ -127,24 +153,52 @@ def omit_inherited(schema: Schema, lease: Schema) -> Schema:
 def render_objects(schemas: Schema) -> Iterator[str]:
     objects = {name: omit_inherited(schema, schemas["Lease"]) for name, schema in sorted(schemas.items())}
     rows = {name: list(field_rows(schema, "", is_request=False)) for name, schema in objects.items()}
-    every_row = [row for fields in rows.values() for row in fields]
-    nested = {re.split(r"[.\[]", row[0])[0] + "`" for row in every_row if "." in row[0]}  # these stay with their parts
-    common = find_common(row for row in every_row if "." not in row[0] and row[0] not in nested)
+    pages = {name: fields for name, fields in rows.items() if is_page(objects[name])}
+    common = find_common(row for fields in rows.values() for row in fields)
     yield "### Common fields"
-    yield table(FIELD_HEADER, common)
+    yield "These meanings also apply to the nested fields that are listed as common, such as `lapsed.holder`."
+    yield table(FIELD_HEADER, common.values())
+    yield "### Pages"
+    yield "Each of these objects is one page of a listing."
+    yield table(
+        ("Object", "Results", link("Common fields")),
+        ((name, f"{first[0]}: {first[1]}", name_common(rest, common)) for name, (first, *rest) in pages.items()),
+    )
     for name, schema in objects.items():
-        yield f"### {name}"
-        yield wrap(schema.get("description", ""))
-        yield from render_rows(FIELD_HEADER, rows[name], common)
+        if name not in pages:
+            yield f"### {name}"
+            yield wrap(schema.get("description", ""))
+            yield from render_rows(FIELD_HEADER, rows[name], common)
 
 
-def render_rows(header: Row, rows: Sequence[Row], common: Sequence[Row]) -> Iterator[str]:
+def is_page(schema: Schema) -> bool:
+    """Return whether an object has only a list of results, and the fields for paging."""
+    _, *others = schema["properties"]
+    return others in (["next"], ["total", "next"])
+
+
+def render_rows(header: Row, rows: Sequence[Row], common: dict[str, Row]) -> Iterator[str]:
     """Name the rows that are described elsewhere, and put the others in a table."""
-    if names := [row[0] for row in rows if row in common]:
+    if names := name_common(rows, common):
         heading = f"Common {header[0].lower()}s"
-        yield f"**{link(heading)}:** {', '.join(names)}."
-    if own := [row for row in rows if row not in common]:
+        yield f"**{link(heading)}:** {names}."
+    if own := [row for row in rows if not is_common(row, common)]:
         yield table(header, own)
+
+
+def is_common(row: Row, common: dict[str, Row]) -> bool:
+    shared = common.get(last_name(row[0]))
+    return shared is not None and shared[2] == row[2]
+
+
+def name_common(rows: Iterable[Row], common: dict[str, Row]) -> str:
+    """List the common rows by name, and say how the type of each differs from the usual one."""
+    names = []
+    for name, kind, _ in (row for row in rows if is_common(row, common)):
+        usual = common[last_name(name)][1]
+        notes = {usual: "", f"{usual} or null": " (may be null)"}
+        names.append(name + notes.get(kind, " (never null)" if usual == f"{kind} or null" else f" ({kind})"))
+    return ", ".join(names)
 
 
 def field_rows(schema: Schema, parent: str, *, is_request: bool) -> Iterator[Row]:
@@ -167,11 +221,13 @@ def choices(schema: Schema) -> list[Schema]:
 
 def render_type(schema: Schema) -> str:
     if "$ref" in schema:
-        return link(schema["$ref"].rpartition("/")[2])
+        name = schema["$ref"].rpartition("/")[2]
+        return f"[{name}](#pages)" if is_page(SCHEMAS[name]) else link(name)
     if choices(schema):
         return " or ".join(map(render_type, choices(schema)))
     if "enum" in schema:
-        return ", ".join(f"`{value}`" for value in schema["enum"] if value)
+        # A sort order's description says what a leading dash does.
+        return ", ".join(f"`{value}`" for value in schema["enum"] if value and not value.startswith("-"))
     if "items" in schema:
         limit = f" (at most {schema['maxItems']})" if "maxItems" in schema else ""
         item = render_type(schema["items"])

@@ -41,7 +41,8 @@ _COMMON: Final = {
     "ttl": "How many seconds the lease lasts after each renewal.",
     "units": "The number of semaphore units, if the mode is `count`.",
     "waiting": "The number of waiting claims.",
-    "warnings": "Likely mistakes in the request, such as a slash in `name`.",
+    "warnings": "Likely mistakes in the request. A slash in `name` gets one, because that name is not the path that it "
+    "resembles.",
     "why": "Further details of the cause, such as the reason that an operator gave.",
 }
 """The meanings that several objects share, by field."""
@@ -68,7 +69,7 @@ _BY_OBJECT: Final = {
         "mode": "How to lock the name.",
         "data": "Text to store with the lease, which other clients can read.",
     },
-    "Acquire.resources": {"mode": "How to lock this path."},
+    "Acquire.resources": {"mode": "How to lock the name."},
     "Lease": _LEASE,
     "Grant": _LEASE,
     "Renewal": _LEASE,
@@ -107,13 +108,15 @@ _BY_OBJECT: Final = {
     "Blocker": {
         "depth": "0 if it blocks the requested claim directly, 1 if it blocks one of those blockers, and so on.",
         "blocks": "The number of the claim that it keeps waiting.",
-        "reason": "Why it blocks that claim.",
+        "reason": "Why it blocks that claim: a conflicting lease is `held`, a semaphore is at `capacity`, an earlier "
+        "waiter is `queued`, a `lock_delay` applies, the name is `marked`, a `rate_limit` is used up, or the blocker "
+        "is `hidden` from the key.",
         "lease": "The lease or waiting claim that is in the way, if any.",
     },
     "Blocker.semaphore": {"units": _USED},
     "Blockers": {
         "lease": "The claim that you asked about.",
-        "complete": "False if there were too many blockers to list.",
+        "complete": "False if there were more than the 50 blockers that can be listed.",
         "blockers": "The blockers, each followed by whatever blocks it in turn.",
     },
     "Interval": {
@@ -184,7 +187,11 @@ _BY_OBJECT: Final = {
         "nodes": "The status of each node.",
         "conditions": "The problems that currently apply.",
     },
-    "Overview": {"marks": "The number of marks.", "oldest": "The oldest leases.", "queues": "The longest queues."},
+    "Overview": {
+        "marks": "The number of marks.",
+        "oldest": "The oldest leases, up to 20.",
+        "queues": "The longest queues, up to 20.",
+    },
     "Overview.queues": {"longest": "The longest current wait, in seconds."},
     "Event": {
         "revision": "The event's sequence number.",
@@ -194,7 +201,7 @@ _BY_OBJECT: Final = {
     },
     "History": {
         "events": _PAGE,
-        "revision": "On the first page, the revision to pass as `since` to follow later events.",
+        "revision": "On the first page, the revision to pass to `/api/events` as `since` to follow later events.",
         "has_gaps": "Whether some of the searched events are no longer retained.",
     },
     "Reading": {

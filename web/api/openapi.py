@@ -135,7 +135,8 @@ SCHEMAS: Final[dict[str, Schema]] = {
     "Renewal": _object(**HELD_FIELDS)
     | {
         "required": ["token", "waited", "expires_in"],
-        "description": "Under load, a renewal may have only the fields `token`, `waited` and `expires_in`.",
+        "description": "Under load, fields other than `token`, `waited` and `expires_in` may be missing or "
+        "out of date.",
     },
     "Leases": _page("leases", "Lease"),
     "Mark": _object(
@@ -373,8 +374,7 @@ ACQUIRE_BODY: Final[Schema] = {
         "holder": _name_schema(limits.HOLDER_BYTES_MAX)
         | {
             "description": f"Printable characters only, at most {limits.HOLDER_BYTES_MAX} bytes in UTF-8. Defaults to "
-            "`HTTP client ADDRESS`. The address is taken from `X-Forwarded-For` if the proxy is listed in the "
-            "server's environment variable `FORWARDED_ALLOW_IPS`, whose default is the loopback address."
+            "`HTTP client ADDRESS`. For callers behind a proxy, see docs/reference/web.md#showing-the-callers-address."
         },
         "data": STRING,
     },
@@ -455,47 +455,42 @@ DESCRIPTIONS: Final = {
         "The list comes from the server's latest reading. A single name is read anew, unless the request has "
         "`Cache-Control: max-stale`."
     ),
-    "acquireLease": (
-        "If `name` has a slash, the response has `warnings`, because that name is not the path that it resembles."
-    ),
     "releaseLease": (
         "An unknown token also gets status 200. Under load, the server handles releases before other requests, and "
         "lets them exceed its key's quota."
     ),
     "renewLease": (
         "A renewal never shortens the lease. Under load, the server handles renewals before other requests, and lets "
-        "them exceed its key's quota. "
-        "Under such load, fields other than `token`, `waited` and `expires_in` may be missing or out of date."
+        "them exceed its key's quota."
     ),
-    "describeName": ("If `name` has a slash, the response has `warnings`."),
     "checkReady": ("Returns 200, or else the error that an acquire would get."),
     "getOverview": (
-        "It lists up to 20 leases and 20 queues. Calls that wait for a rate limit count as waiting. Observers do not, "
-        "nor do the replicas of a spread that queue for its planner's lock."
+        "Calls that wait for a rate limit count as waiting. Observers do not, nor do the replicas of a spread that "
+        "queue for its planner's lock."
     ),
     "getTimeline": (
-        "Times are on the leader's clock. The retained history is complete from `history_start_ms`, and for "
-        "losses and long holds and waits from `notable_start_ms`. If there are more names than lanes, names with "
-        "losses come first, then names with waits, then a sample of the rest. A response has at most 2,000 "
-        "intervals. Each lane counts the older intervals that did not fit in `omitted`. An "
-        "interval shows its lease's final mode, and the `cause` of its end."
+        "Times are on the leader's clock. If there are more names than lanes, names with losses come first, then "
+        "names with waits, then a sample of the rest. A response has at most 2,000 intervals. An interval shows its "
+        "lease's final mode."
     ),
-    "getActivity": ("Times and the retained history are as for `/api/timeline`."),
+    "getActivity": "Times are on the leader's clock.",
     "getHistory": (
         "Renewals are left out. Each request searches a limited part of the history, so a page may be short or empty "
-        "although it has a `next`. To follow later events, pass the first page's `revision` to `/api/events` as "
-        "`since`. `has_gaps` means that the search came across events that are no longer retained."
-    ),
-    "getBlockers": (
-        "The tree has up to 50 entries; beyond that, `complete` is false. Each has a `reason`: a conflicting "
-        "lease is `held`, a semaphore is at `capacity`, an earlier waiter is `queued`, a `lock_delay` applies, "
-        "the name is `marked`, a `rate_limit` is used up, or the blocker is `hidden` from the key."
+        "although it has a `next`."
     ),
     "diagnose": ("The findings are cached for 10 seconds."),
     "streamEvents": (
-        "Older renewals are left out without a `missed` event. After a `reset`, as after a restore, the stream "
-        "continues after its `id`. An idle stream repeats its `id` every 15 seconds. Reporting a lost cluster can "
-        "take about 25 seconds. If `name` has a slash, the stream has a `: warning:` comment. "
+        "Each event has one of these types:\n\n"
+        "- `event` reports a change.\n"
+        "- `checkpoint` comes first and after every 15 idle seconds, with the `revision` that the stream is at.\n"
+        "- `missed` reports events that are no longer retained. Older renewals are left out without it.\n"
+        "- `reset` announces that the cluster has been restored or replaced. The stream starts over with the new "
+        "cluster's events, after this event's `id`.\n"
+        "- `error` ends the stream if the key is rejected or lacks the right, or the cluster is lost. Its data also "
+        "has the keys of an Error. Reporting a lost cluster can take about 25 seconds.\n\n"
+        "Each `id` is a revision. The data of every event has all the keys of an Event. Unless it reports a change, "
+        "its `kind` repeats its type, its `name` is empty, and its `time` is when it was sent.\n\n"
+        "If `name` has a slash, the stream has a `: warning:` comment. "
         "Events of lessor's own locks are sent only if they are named, or if the stream covers all namespaces."
     ),
 }
@@ -538,9 +533,7 @@ def build_spec() -> Schema:
             "/api/leases/{token}": {
                 "parameters": [token],
                 "get": _operation("getLease", "Get a held lease.", "Lease"),
-                "delete": _operation(
-                    "releaseLease", "Release a lease. `released` is false if it was no longer held.", "Released"
-                ),
+                "delete": _operation("releaseLease", "Release a lease.", "Released"),
             },
             "/api/leases/{token}/renew": {
                 "parameters": [token],
@@ -678,16 +671,7 @@ def build_spec() -> Schema:
             "/api/events": {
                 "get": _operation(
                     "streamEvents",
-                    "Stream server-sent events. "
-                    "The type `event` reports a change, and `missed` reports events that are no longer "
-                    "retained. The data of every event has all the keys of an Event. Unless it reports a change, its "
-                    "`kind` repeats its type, and its `name` is empty. `checkpoint` comes first and after every 15 "
-                    "idle seconds, with the `revision` that the stream is at. "
-                    "Each `id` is a revision; send it as `Last-Event-ID` to resume. If the cluster has been "
-                    "restored or replaced since then, `reset` announces that the stream starts over with the new "
-                    "cluster's events. If the key is rejected "
-                    "or lacks the right, or the cluster is lost, the stream ends with `error`, whose data also has "
-                    "the keys of an Error.",
+                    "Stream server-sent events.",
                     "Event",
                     query=(
                         NAMESPACE_PARAM,
@@ -696,7 +680,9 @@ def build_spec() -> Schema:
                         ("below", FLAG, "Include events for names under this path."),
                         ("since", REVISION, "Start after this revision."),
                     ),
-                    headers=(("Last-Event-ID", REVISION, "Overrides `since`."),),
+                    headers=(
+                        ("Last-Event-ID", REVISION, "The last `id` received, to resume a stream. Overrides `since`."),
+                    ),
                     media_type="text/event-stream",
                 )
             },
