@@ -43,21 +43,7 @@ def configure(
 
     A detached lease without automatic renewal has no hold span until its ticket is resumed.
 
-    For each kind of client, the first setting that is present applies. "The variable" is LESSOR_ENDPOINTS. The
-    namespace settings are for endpoints without a namespace, such as a local directory, and fall back to "default". A
-    client that ignores a namespace setting logs a warning.
-
-    - `lessor.lock` and locked transactions take the endpoints from this call or the variable, and the namespace from
-      this call or LESSOR_NAMESPACE.
-    - `singleton` without a client takes the endpoints from this call, the variable or 127.0.0.1:7411, and the namespace
-      from this call.
-    - `connect` takes the endpoints from its argument or the variable, and the namespace from its argument.
-    - The CLI takes the endpoints from its flag, the variable, its file or 127.0.0.1:7411, and the namespace from its
-      flag, LESSOR_NAMESPACE or its file. `lessor web` takes the namespace from the request.
-
-    A `namespace` argument or `--namespace` overrides the URL. If LESSOR_NAMESPACE, the file or Django's `NAMESPACE`
-    contradicts the URL, that is an error. A plain list of nodes, such as `h1:7411,tcp://h2:7411`, that overrides the
-    variable's URL keeps its namespace, except in `connect`.
+    For which setting wins in each kind of client, see docs/reference/environment.md#which-setting-wins.
 
     In a URL, a port defaults to 7411, and an IPv6 address needs brackets. A URL that ends in a comma or a bare slash
     was probably cut short, and gets a warning.
