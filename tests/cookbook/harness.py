@@ -13,7 +13,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from unittest.mock import patch
 
@@ -69,6 +69,8 @@ class Recipe:
     shared: bool = True
     """If false, each worker has its own namespace, so that its locks exclude nobody."""
     page: str = COOKBOOK
+    files: dict[str, str] = field(default_factory=dict)
+    """The text of each file, if the page does not show the recipe as files. Its examples are then ignored."""
 
 
 class Service:
@@ -134,15 +136,18 @@ class Site:
         self._workers: list[subprocess.Popen[bytes]] = []
         self.namespace = name
         self._commands: list[str] = []
-        files = dict(APPLICATION)
+        shown = dict(recipe.files)
         for block in PAGES[recipe.page].examples:
-            if block.heading == recipe.heading:
+            if block.heading == recipe.heading and not recipe.files:
                 if block.file_name or block.language == "crontab":
-                    text = block.text.replace(*recipe.edit) if recipe.edit else block.text
-                    assert not recipe.edit or text != block.text, "the mistake no longer fits the recipe"
-                    files[block.file_name or "crontab"] = speed_up(text, SPEED)
+                    shown[block.file_name or "crontab"] = block.text
                 else:
                     self._commands += commands_of(block).splitlines()
+        files = dict(APPLICATION)
+        for file_name, original in shown.items():
+            text = original.replace(*recipe.edit) if recipe.edit else original
+            assert not recipe.edit or text != original, "the mistake no longer fits the recipe"
+            files[file_name] = speed_up(text, SPEED)
         for file_name, text in files.items():
             (self._folder / file_name).parent.mkdir(parents=True, exist_ok=True)
             (self._folder / file_name).write_text(text, encoding="utf-8")

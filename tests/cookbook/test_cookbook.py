@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ..docs.manual import PAGES
+from ..docs.manual import PAGES, example
 from ..frameworks.recipe import COOKBOOK
 from ..support.waiting import until
 from .harness import MINUTE_S, POLL_S, Recipe, Site, go_through_failures, running
@@ -29,6 +29,10 @@ RATE_LIMITS = "docs/guides/rate-limits.md"
 SCHEDULED = [never_overlaps, once_per_period(MINUTE_S)]
 ONCE = [never_overlaps, once_per_key]
 
+WEBHOOK = example("print(handle(1), handle(1), handle(2))")
+WEBHOOKS_PY = "import shop\n" + WEBHOOK.text.partition('return "handled"')[0] + "shop.handle_event(event_id)\n"
+"""The guide's handler, with work that the harness can observe."""
+
 AREAS = {
     "jobs": [
         Recipe("A Celery task that must not overlap", "celery", [never_overlaps], threads=2, page=CELERY),
@@ -47,7 +51,7 @@ AREAS = {
     "requests": [
         Recipe("A double submit in Django", "django", ONCE),
         Recipe("A double submit in Flask", "flask", ONCE),
-        Recipe("A webhook handled once", "webhook", ONCE),
+        Recipe("Handling an event once", "webhook", ONCE, page=WEBHOOK.page, files={"webhooks.py": WEBHOOKS_PY}),
         Recipe("An OAuth token refreshed once", "oauth", ONCE),
         Recipe("A cache stampede", "stampede", ONCE),
     ],
@@ -56,7 +60,7 @@ AREAS = {
         Recipe("A folder whose files are each processed once", "folder", [never_overlaps, succeeds_once]),
         Recipe("Semaphores", "semaphore", [limited(before=4, after=2)], threads=2, page=POOLS),
         Recipe("Waiting for a permit", "rate", [rate_limited(10, MINUTE_S)], threads=2, page=RATE_LIMITS),
-        Recipe("A free GPU for each job", "gpu", [never_overlaps, uses_only("cuda:0", "cuda:1")]),
+        Recipe("One of a pool", "gpu", [never_overlaps, uses_only("cuda:0", "cuda:1")], page=POOLS),
         Recipe("A resource shared by parallel tests", "tests", [never_overlaps], 1.0),
     ],
 }
