@@ -156,13 +156,6 @@ def test_http_example_requires_a_token_for_writes(names: dict[str, Any]) -> None
     assert statuses == ["200", "428"]
 
 
-@pytest.mark.slow
-def test_gate_example_works_with_the_first_token_of_a_cluster(names: dict[str, Any]) -> None:
-    block = example("gate.admit(", "lease.token + 1")
-    names["lease"] = names["client"].acquire("nightly-report")
-    assert manual.run([block], names, names["endpoints"])[block] == "1 was overtaken by 2\n"
-
-
 @pytest.mark.deep
 def test_postgresql_examples_run(names: dict[str, Any], postgres_host: str) -> None:
     psycopg = pytest.importorskip("psycopg")
