@@ -145,6 +145,7 @@ nav:
       - internals/protocol.md
       - internals/mechanisms.md
       - internals/reading-events.md
+      - internals/dashboard-routes.md
       - internals/counters.md
       - internals/formats.md
       - internals/proof.md

@@ -13,7 +13,7 @@ import pytest
 
 import lessor
 from lessor.web.errors import ERROR_KINDS
-from tools.docs_http import render_page
+from tools.docs_http import render_pages
 
 from ..cli.commands import lessor_process, read_until, serving
 from ..docs.manual import PAGES, example
@@ -88,11 +88,12 @@ def test_the_event_is_that_of_a_real_stream(web: WebClient, service: str) -> Non
 
 
 def test_the_reference_is_current() -> None:
-    assert PAGES["docs/reference/http-reference.md"].text == render_page(), "run `python tools/docs_http.py`"
+    for page, text in render_pages().items():
+        assert PAGES[page].text == text, "run `python tools/docs_http.py`"
 
 
 @pytest.mark.slow
 def test_the_reference_explains_every_field_and_error() -> None:
-    lines = render_page().splitlines()
+    lines = "".join(render_pages().values()).splitlines()
     assert [line for line in lines if line.endswith("|  |")] == [], "add them to web/api/field_descriptions.py"
     assert {f"| `{kind.code}` | {kind.status} | {kind.meaning} |" for kind in ERROR_KINDS.values()} <= set(lines)
