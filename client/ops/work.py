@@ -206,7 +206,8 @@ def _serialize_job(job: JobStatus) -> dict[str, Any]:
             return None
         took = None if run.took_ms is None else run.took_ms / 1000
         started_ago = _get_age(job.now_ms, run.started_ms)
-        return {"holder": run.holder, "started_ago": started_ago, "took": took, "error": run.error or None}
+        holder, error = [text.encode(errors="replace").decode() for text in (run.holder, run.error)]  # lone surrogates
+        return {"holder": holder, "started_ago": started_ago, "took": took, "error": error or None}
 
     record = job.record
     return {

@@ -9,7 +9,7 @@ from typing import Final
 
 from ...core import limits
 from ...core.errors import BadRequest, Malformed
-from ...core.text import format_name
+from ...core.text import format_command
 from ...core.wire.commands import Describe, GetRegister, ListRecords, Validate
 from ...core.wire.inspection import Search
 from ...core.wire.results import ClaimInfo, ClaimPage, MarkInfo, RecordPage, Register, RegisterInfo, Valid
@@ -163,8 +163,8 @@ class WorkReader:
         except (Malformed, BadRequest):  # work that is merely missing would seem to have been retired
             if is_work and not self._has_damage:
                 self._has_damage = True
-                where = f"the register {format_name(path)} in namespace {namespace!r}"
-                self._gaps[f"the work that has {where} is damaged, or from a newer release"] = None
+                erase = format_command("register erase --force", path, namespace=namespace)
+                self._gaps[f"some work is damaged or from a newer release; upgrade, or forget it with `{erase}`"] = None
         return []
 
     def _read_job(self, namespace: str, path: tuple[str, ...], register: Register) -> JobStatus:

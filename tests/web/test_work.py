@@ -191,7 +191,7 @@ def test_a_damaged_record_is_no_retirement(client, web, data):
     store(client, ("shop", "plan", "current"), b"an application's own")
     listed = call_api(web, "GET", "/api/work")
     assert [each["name"] for each in listed["work"]] == ["backup"]
-    assert ["('report', '.lessor-job')" in gap for gap in listed["gaps"]] == [True]
+    assert ["erase --force --path /report/.lessor-job" in gap for gap in listed["gaps"]] == [True]
     assert scrape(web)[COMPLETE] == 0
 
 

@@ -31,7 +31,7 @@ def check_work(cluster: ProbedCluster) -> list[Finding]:
         findings.append(Finding(WARNING, WORK, f"more jobs and spreads need attention: {more}", f"see `{ls}`"))
     if reading.gaps:
         text = f"the reading of spreads, jobs and rate limits is incomplete: {'; '.join(reading.gaps)}"
-        findings.append(Finding(WARNING, WORK, text, f"raise --request-timeout, or use `{ls}`"))
+        findings.append(Finding(WARNING, WORK, text, f"if time ran out, raise --request-timeout, or use `{ls}`"))
     for state, noun, effect in (
         (State.STOPPED, "spread", "without replicas"),
         (State.THROTTLING, "rate limit", "throttling"),

@@ -90,7 +90,6 @@ def _decode_run(fields: object) -> JobRun | None:
         case {"holder": str(holder), "token": int(token), "error": str(error)} if 0 < token < 2**63:
             assert isinstance(fields, dict)
             took_ms = None if fields.get("took_ms") is None else _get_number(fields, "took_ms")
-            holder, error = [text.encode(errors="replace").decode() for text in (holder, error)]  # lone surrogates
             return JobRun(holder, token, _get_number(fields, "started_ms"), took_ms, error)
     raise Malformed("this is not the record of a run")
 
