@@ -23,8 +23,8 @@ from ..web.test_following import read_messages
 RECORD = Path(__file__).with_name("names.txt")
 
 MODULES = "aio recipes fencing store testing web adapters.django adapters.sqlalchemy".split()
-JSON_COMMANDS = "status,ls,show x,sessions,namespaces,semaphores,pins,register ls,member list".split(",")
-JSON_ROUTES = "leases name?name=x nodes overview sessions semaphores namespaces".split()
+JSON_COMMANDS = "status,ls,show x,sessions,namespaces,semaphores,pins,register ls,member list,ls --work".split(",")
+JSON_ROUTES = "leases name?name=x nodes overview sessions semaphores namespaces work?name=job".split()
 
 
 def read_record() -> set[str]:
@@ -76,6 +76,7 @@ def list_service_names() -> Iterator[str]:
         client.create_semaphore("workers", 4)
         client.pin("x", "auditor")
         client.acquire("x", ttl=600, data=b"shown").write(b"day 5")
+        client.singleton("job", overdue_after="1d", ttl=600)(lambda: None)()
         for command in JSON_COMMANDS:
             with redirect_stdout(StringIO()) as output:
                 main([*command.split(), "--json", "--endpoints", node.endpoints])
@@ -86,7 +87,7 @@ def list_service_names() -> Iterator[str]:
         for path, operations in json.loads(web.request("GET", "/api/openapi.json")[2])["paths"].items():
             methods = operations.keys() - {"parameters"}
             yield from (f"route {method.upper()} {path.removeprefix('/api')}" for method in methods)
-        metrics = WebClient(port).request("GET", "/metrics")[2].decode()
+        metrics = b"".join(server.request("GET", "/metrics")[2] for server in (WebClient(port), web)).decode()
         yield from (f"metric {name}" for name in re.findall(r"^# TYPE (lessor\w+)", metrics, re.MULTILINE))
 
 
