@@ -165,10 +165,10 @@ groups:
           summary: "{{ $labels.instance }} has no recent and complete reading of the jobs and spreads."
           description: Some of them may have stopped without an alert. The log of `lessor web` gives the reason.
 
-      # An exporter is expected if its job's name begins with lessor-work, or if the job has had one in the last day.
+      # An exporter is expected if its job is named lessor-work or lessor-work-..., or has had one in the last day.
       - alert: LessorWorkExporterDown
         expr: >-
-          group by (job) (up{job=~"lessor-work.*"} or last_over_time(lessor_work_reading_complete[1d]))
+          group by (job) (up{job=~"lessor-work(-.*)?"} or last_over_time(lessor_work_reading_complete[1d]))
           unless on (job) lessor_work_reading_complete
         for: 2m
         labels: {severity: warning}

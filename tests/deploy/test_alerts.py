@@ -184,6 +184,11 @@ def test_an_exporter_that_has_been_reached_may_have_any_job(tmp_path):
 
 
 @pytest.mark.deep
+def test_a_job_of_application_workers_is_not_taken_for_an_exporter(tmp_path):
+    check(tmp_path, [tell("workers", "xxxxxxxx", {}, job="lessor-workers")])
+
+
+@pytest.mark.deep
 def test_an_old_reading_of_another_exporter_proves_no_retirement(tmp_path):
     test = tell("two exporters", "--------xxxxxxxx", {WORK: "_____ ##########", UNKNOWN: "_______  #######"})
     other = tell("", ".===============", {})["input_series"]

@@ -65,6 +65,7 @@ class Readings:
 
     def __init__(self):
         self.count, self.error, self.may_finish = 0, None, threading.Event()
+        self.is_held_up = False
         self.may_finish.set()
 
 
@@ -75,6 +76,7 @@ def readings(monkeypatch):
     async def read(reader, seconds):
         control.count += 1
         while not control.may_finish.is_set():
+            control.is_held_up = True
             await asyncio.to_thread(control.may_finish.wait, 0.05)
         if control.error is not None:
             raise control.error
@@ -243,6 +245,18 @@ def test_the_pause_grows_with_the_work_up_to_a_minute(monkeypatch):
         return round(monitor.compute_pause(Reading((spread,)), slices))
 
     assert [pause(10), pause(10_000), pause(10_000, slices=5), pause(100_000)] == [5, 30, 40, 60]
+
+
+def test_the_page_of_a_name_gives_the_verdict_of_the_list(client, web, readings):
+    def read_state(**headers):
+        return json.loads(web.request("GET", "/api/work?name=report", None, headers)[2])["work"][0]["state"]
+
+    record_job(client, "report")
+    scrape_reading(web)
+    readings.may_finish.clear()
+    until(lambda: readings.is_held_up, "a reading is held up")
+    record_job(client, "report", success=make_run(1))
+    assert (read_state(**{"Cache-Control": "max-stale"}), read_state()) == ("overdue", "ok")
 
 
 def test_nothing_is_read_while_nobody_watches(client, web, readings, monkeypatch):
