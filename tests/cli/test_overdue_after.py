@@ -13,6 +13,7 @@ from lessor.cli import exit_codes
 from lessor.client.sansio.work.job_record import NO_RESULT, JobRecord, decode_record, to_record_path
 from lessor.client.sync.recipes import job_recorder
 
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import CliResult, Run, finish, lessor_process
 
@@ -46,19 +47,23 @@ def get_error(client: lessor.Client) -> str:
 
 @pytest.mark.parametrize(
     ("script", "code", "error"),
-    [
-        ("true", 0, ""),
-        ("exit 3", 3, "exit code 3"),
-        ("exit 122", 122, "exit code 122"),
-        ("exit 137", 137, "exit code 137"),
-        ("kill -9 $$", 137, "SIGKILL"),
-    ],
+    mostly_slow(
+        [
+            ("true", 0, ""),
+            ("exit 3", 3, "exit code 3"),
+            ("exit 122", 122, "exit code 122"),
+            ("exit 137", 137, "exit code 137"),
+            ("kill -9 $$", 137, "SIGKILL"),
+        ],
+        keep=2,
+    ),
 )
 def test_the_outcome(service: str, client: lessor.Client, run: Run, script: str, code: int, error: str) -> None:
     assert run(*job(service, script=script)).code == code
     assert get_error(client) == error
 
 
+@pytest.mark.slow
 def test_a_command_that_cannot_start_fails(service: str, client: lessor.Client, run: Run, tmp_path: Path) -> None:
     (script := tmp_path / "script").write_text("no interpreter line")
     script.chmod(0o755)
@@ -73,6 +78,7 @@ def test_a_skipped_run_writes_nothing(service: str, client: lessor.Client, run: 
     assert client.registers() == []
 
 
+@pytest.mark.slow
 def test_a_failed_write_keeps_the_exit_code(service: str, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lessor.Lease, "write", Mock(side_effect=lessor.Unavailable("down", indefinite=True)))
     errors = "".join(f"lessor lock: cannot record the {part} of the job 'job': down\n" for part in ("start", "end"))

@@ -91,6 +91,7 @@ def test_every_view_gives_a_job_the_same_state(client, ask, fields, state, detai
     assert [each["state"] for each in ask("show", "report", "--json").json["work"]] == [state]
 
 
+@pytest.mark.slow
 def test_a_run_that_hangs_is_running_until_the_job_is_overdue(client, ask, states):
     with client.lock("report") as lease:
         for hours, state in ((25, "running"), (27, "overdue")):
@@ -101,6 +102,7 @@ def test_a_run_that_hangs_is_running_until_the_job_is_overdue(client, ask, state
         assert "what to do:  check whether the run on cron-1 hangs" in ask("show", "report").out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("option", ["every", "min_hold", None])
 def test_a_host_that_runs_an_overdue_job_without_the_option_is_named(client, ask, monkeypatch, option):
     record_job(client, "report", success=make_run(27))
@@ -113,11 +115,13 @@ def test_a_host_that_runs_an_overdue_job_without_the_option_is_named(client, ask
         assert ("tester has started it without recording the run" in ask("ls", "--work").out) == is_named
 
 
+@pytest.mark.slow
 def test_a_listed_path_that_is_pasted_as_a_name_gets_a_hint(client, ask):
     store(client, to_record_path(("billing", "eu")), JobRecord(1, 1).encode())
     assert "pass --path" in ask("show", ask("ls", "--work").out.split()[5]).err
 
 
+@pytest.mark.slow
 def test_a_narrow_terminal_does_not_cut_the_details(client, ask, monkeypatch):
     record_job(client, "report", success=make_run(27))
     monkeypatch.setenv("COLUMNS", "40")
@@ -195,6 +199,7 @@ def test_every_view_says_when_its_reading_is_incomplete(client, ask, monkeypatch
     assert until(lambda: "incomplete" in ask("top", "--once").out, "top has polled")
 
 
+@pytest.mark.slow
 def test_a_reader_searches_each_register_once_and_still_finds_new_work(client, monkeypatch):
     monkeypatch.setattr(limits, "LIST_PAGE_MAX", 2)
     monkeypatch.setattr(work_reader, "PAGES_MAX", 2)
@@ -214,6 +219,7 @@ def test_a_reader_searches_each_register_once_and_still_finds_new_work(client, m
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "data",
     [

@@ -127,6 +127,7 @@ def test_the_routes_give_the_verdicts_of_the_command_line(service, client, web, 
     }.items()  # fmt: skip
 
 
+@pytest.mark.slow
 def test_work_is_selected_and_retired_by_its_namespace(service, client, web, capfd):
     with lessor.connect(service, "shop") as shop:
         for each in (client, shop):
@@ -146,6 +147,7 @@ def test_every_name_has_series_of_its_own(client, web):
     assert labels == {r"a\/b", "a/b", r"a\\\/b", r"\/a\/b", '"} 1', r"<b>'\\n", "line\u2028break", "naïve"}
 
 
+@pytest.mark.slow
 def test_a_scrape_never_waits_for_a_reading(client, web, readings, monkeypatch):
     record_job(client, "report")
     readings.may_finish.clear()
@@ -158,6 +160,7 @@ def test_a_scrape_never_waits_for_a_reading(client, web, readings, monkeypatch):
     assert len(scrape_reading(web)) == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "status"), [(Unavailable("no leader", indefinite=False), 504), (RuntimeError("a bug"), 500)]
 )
@@ -175,6 +178,7 @@ def test_the_last_reading_outlasts_a_failure_and_shows_its_age(client, web, read
     until(lambda: web.request("GET", "/api/work")[0] == 200, "the readings resume")
 
 
+@pytest.mark.slow
 def test_an_incomplete_reading_says_so(client, web, monkeypatch, caplog):
     monkeypatch.setattr("lessor.client.aio.work_reader.WORK_MAX", 1)
     for name in ("a", "b"):
@@ -185,6 +189,7 @@ def test_an_incomplete_reading_says_so(client, web, monkeypatch, caplog):
     assert caplog.text.count("incomplete: only 1 jobs") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("data", [b'{"lessor_job":1,"overd', b'{"lessor_job":2}'])
 def test_a_damaged_record_is_no_retirement(client, web, data):
     for name in ("report", "backup"):
@@ -197,6 +202,7 @@ def test_a_damaged_record_is_no_retirement(client, web, data):
     assert scrape(web)[COMPLETE] == 0
 
 
+@pytest.mark.slow
 def test_no_stored_data_stops_the_reading_of_other_work(client, web):
     run = {"holder": "\ud800", "token": 1, "started_ms": 1, "error": "\ud800"}
     record = {"lessor_job": 1, "overdue_after_ms": 1, "first_ms": 1, "failures": 1, "failure": run}
@@ -225,6 +231,7 @@ def test_the_work_of_a_replaced_cluster_is_found_at_once():
                 until(lambda: ("lessor_work_healthy", "job", "default", "new") in scrape(web), "the job is found")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_lifespan", [True, False])
 def test_the_readings_resume_on_another_event_loop(service, client, has_lifespan):
     app = make_app(service)
@@ -247,6 +254,7 @@ def test_the_pause_grows_with_the_work_up_to_a_minute(monkeypatch):
     assert [pause(10), pause(10_000), pause(10_000, slices=5), pause(100_000)] == [5, 30, 40, 60]
 
 
+@pytest.mark.slow
 def test_the_page_of_a_name_gives_the_verdict_of_the_list(client, web, readings):
     def read_state(**headers):
         return json.loads(web.request("GET", "/api/work?name=report", None, headers)[2])["work"][0]["state"]
@@ -259,6 +267,7 @@ def test_the_page_of_a_name_gives_the_verdict_of_the_list(client, web, readings)
     assert (read_state(**{"Cache-Control": "max-stale"}), read_state()) == ("overdue", "ok")
 
 
+@pytest.mark.slow
 def test_nothing_is_read_while_nobody_watches(client, web, readings, monkeypatch):
     record_job(client, "report")
     for path in ("/api/overview", "/api/work?name=report"):
@@ -289,6 +298,7 @@ def test_the_routes_need_the_token(service, readings):
         assert [web.request("GET", path, None, {"Authorization": f"Bearer {token}"})[0] for path in paths] == [200, 200]
 
 
+@pytest.mark.slow
 def test_only_the_metrics_need_prometheus_client(service, monkeypatch):
     for name in [name for name in sys.modules if name.startswith("prometheus_client")]:
         monkeypatch.setitem(sys.modules, name, None)

@@ -98,6 +98,7 @@ def test_a_rollback_in_one_handler_does_not_drop_the_row_of_another(client, site
         assert [entry.id for entry in site.Entry.query] == [1]
 
 
+@pytest.mark.slow
 def test_a_handler_keeps_the_rest_of_its_callers_context_and_runs_no_hook(client, site):
     variable, signals = ContextVar("variable"), []
     variable.set("the caller's")
@@ -115,6 +116,7 @@ def test_a_handler_keeps_the_rest_of_its_callers_context_and_runs_no_hook(client
     assert site.teardowns == ["request", "app"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["return", "raise", "leave a context pushed"])
 def test_the_sessions_of_every_instance_and_bind_are_removed(client, make_site, ending):
     sites, sessions = [make_site(), make_site()], []
@@ -133,6 +135,7 @@ def test_the_sessions_of_every_instance_and_bind_are_removed(client, make_site, 
         assert (len(sessions) >= 2, sites[0].count_connections()) == (True, 0)
 
 
+@pytest.mark.slow
 def test_a_handler_can_push_a_context_of_its_own(client, site):
     def nest():
         outer = site.db.session()
@@ -144,6 +147,7 @@ def test_a_handler_can_push_a_context_of_its_own(client, site):
         assert (spread(client, [0], nest), site.teardowns) == ([(False, True)], ["app"])
 
 
+@pytest.mark.slow
 def test_a_lazy_list_is_read_in_a_new_session_each_time(client, site, monkeypatch):
     monkeypatch.setattr("lessor.client.shared.spread.shard_list.REFRESH_S", 0.01)
     sessions = []
@@ -160,6 +164,7 @@ def test_a_lazy_list_is_read_in_a_new_session_each_time(client, site, monkeypatc
         until(lambda: not site.count_connections(), "the last call to end")
 
 
+@pytest.mark.slow
 def test_the_callers_objects_stay_in_its_session(client, site):
     with site.app.app_context():
         site.db.session.add(entry := site.Entry(id=7))
@@ -168,6 +173,7 @@ def test_the_callers_objects_stay_in_its_session(client, site):
         assert (results, entry in site.db.session) == ([(7, False, 7)], True)
 
 
+@pytest.mark.slow
 def test_a_session_that_the_application_shares_on_purpose_is_not_removed(client, make_site):
     site = make_site(session_options={"scopefunc": lambda: "everyone"})
     with site.app.app_context():
@@ -176,11 +182,13 @@ def test_a_session_that_the_application_shares_on_purpose_is_not_removed(client,
         assert entry in site.db.session
 
 
+@pytest.mark.slow
 def test_an_application_without_the_extension_keeps_its_context(client):
     with flask.Flask("plain").app_context() as context:
         assert spread(client, [0], flask.globals.app_ctx._get_current_object) == [context]
 
 
+@pytest.mark.slow
 def test_a_cleanup_that_fails_is_logged_and_keeps_neither_the_shard_nor_other_sessions(client, make_site, caplog):
     broken, sound = make_site(), make_site()
 

@@ -255,6 +255,7 @@ def test_a_failing_handler_is_published_until_it_recovers(start, client, api, mo
     until(lambda: "no handler is failing any more" in caplog.text, "the warning")
 
 
+@pytest.mark.slow
 def test_a_handler_that_raises_exits_or_returns_is_logged_and_restarted(client, monkeypatch, caplog):
     monkeypatch.setattr("lessor.client.sansio.spread.shards.RETRY_MS_MAX", 1)
     done, tokens, endings = threading.Event(), [], [ValueError("bad feed"), SystemExit(1), None]
