@@ -71,15 +71,21 @@ def test_copies_of_all_members_form_a_cluster_of_their_own_and_can_change_its_me
         with lessor.connect(cluster) as client, client.lock("has a leader", timeout=60):
             pass
     undo = ChangeMember(1, ChangeKind.UPDATE, 2, site.addresses[2], 0, epoch + 1)
-    until(
-        lambda: any("was copied from" in change_member(each, undo, 60).response.progress for each in moved.values()),
-        "the leader to avoid the original's address",
-    )
+    members = spare if change == "add" else moved
+
+    def avoids_the_original():
+        return any("was copied from" in change_member(each, undo, 60).response.progress for each in members.values())
+
+    until(avoids_the_original, "the leader to avoid the original's address")
+    if change == "add":  # the new member knows that address only from the log
+        result = run("leader", "transfer", "--to", "4", "--endpoints", ",".join(members.values()))
+        assert result.code == exit_codes.OK, result.err
+        until(avoids_the_original, "the new member to avoid it too")
     copies[2].stop()
     boot_copy(site, 2, moved)
     with lessor.connect(moved[2]) as client:
         client.acquire(("drill", 2), ttl=3600, detached=True)
-    check_addresses(spare if change == "add" else moved)
+    check_addresses(members)
     for node in moved:  # they would be refused if their peers had heard from the copies
         site.nodes[node].stop()
         site.join(node)
