@@ -44,7 +44,7 @@ class Steps:
     """
 
     def __init__(self):
-        self._counts, self.result = Counter(), Counter()
+        self._tracers, self._readers, self.result = {}, [], Counter()
 
     def __enter__(self):
         self._previous = sys.gettrace(), threading.gettrace()
@@ -54,17 +54,28 @@ class Steps:
     def __exit__(self, *_):
         sys.settrace(self._previous[0])
         threading.settrace(self._previous[1])
-        self.result = self._counts.copy()  # the engine thread goes on counting
+        for name, read in self._readers.copy():  # the engine thread goes on counting
+            self.result[name] += read()
 
-    def _on_call(self, frame, *_):
+    def _on_call(self, frame, _event, _argument):
+        try:
+            return self._tracers[id(frame.f_code)][1]
+        except KeyError:
+            tracer = self._make_tracer(frame)
+            self._tracers[id(frame.f_code)] = frame.f_code, tracer  # keeping the code keeps its ID unique
+            return tracer
+
+    def _make_tracer(self, frame):
         if not (module := frame.f_globals.get("__name__", "")).startswith("lessor.client."):
             return None
-        name, counts = f"{module} {frame.f_code.co_qualname}", self._counts
+        count = 0
 
-        def on_step(*_):
-            counts[name] = counts.get(name, 0) + 1
+        def on_step(_frame, _event, _argument):
+            nonlocal count
+            count += 1
             return on_step
 
+        self._readers.append((f"{module} {frame.f_code.co_qualname}", lambda: count))
         return on_step
 
 
