@@ -4,9 +4,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+from ..support.startup.adjustments import PATIENCE_S
+
 PYTHON = (sys.executable, "-W", "error", "-u", "-c")
 LESSOR = str(Path(sys.executable).with_name("lessor.exe"))
-WAIT_S = 120
+WAIT_S = 2 * PATIENCE_S
+"""For a whole program, which may start a node before it makes its requests."""
 
 
 def run(*command, status=0, text=""):

@@ -103,7 +103,7 @@ def test_ctrl_c_interrupts_a_wait(node, start, wait):
     program = f"""
 import lessor
 from lessor.client.runtime import green
-green.WAIT_SLICE_S *= 4  # so that the limit for other platforms would hang the test
+green.WAIT_SLICE_S *= {WAIT_S // 60 + 2}  # so that the limit for other platforms would hang the test
 with lessor.connect(sys.argv[1]) as client, client.lock("mine") as lease:
     try:
         print("waiting")

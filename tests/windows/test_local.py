@@ -18,10 +18,10 @@ from .programs import LESSOR, PYTHON, WAIT_S, read_until, run
 
 COUNT = """
 import pathlib, sys, lessor
-lessor.configure("local:locks")
+lessor.configure("local:locks", session_timeout=1800)
 sys.stdin.readline()
 for _ in range(40):
-    with lessor.lock("counter") as lease:
+    with lessor.lock("counter", ttl=3600) as lease:  # so that no stall can end it
         tokens = pathlib.Path("tokens").read_text()
         lessor.default_client().ping()  # lets the other processes run
         pathlib.Path("tokens").write_text(f"{tokens} {lease.token}")

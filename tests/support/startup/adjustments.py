@@ -11,8 +11,11 @@ VARIABLE = "TEST_ADJUSTMENTS"
 
 STALL_VARIABLE = "TEST_STALL_SECONDS"
 
-PATIENCE_S = 60
-"""Longer than a busy machine stalls, yet short enough for a hang to raise an error before pytest's own timeout."""
+PATIENCE_S = 180 if os.name == "nt" else 60
+"""Longer than a busy machine stalls, yet short enough for a hang to raise an error before pytest's own timeout.
+
+Under Wine, most system calls queue at one server process, so on a busy machine a node can take a minute to start.
+"""
 
 
 def _raise_client_timeout(module, assign):
