@@ -52,9 +52,11 @@ class Agreement:
         return [each if each.keys is None else replace(each, keys=self._planned[each.replica]) for each in members]
 
     def _find_planned(self, member: Member) -> Keys | None:
-        """A first list is no change, so that a deploy does not wait.
+        """Return the list that the last plan used for this member, or None if no list of its own is known.
 
-        After a crash, its new shards are one. A replica that has just restarted is the first to see those.
+        A new member's first list counts as already planned, so that a deploy does not wait. If the member replaces a
+        crashed replica, only the shards that were planned before count, because a replica that has just restarted is
+        the first to see new ones.
         """
         if member.replica in self._planned or member.keys is None or not (member.follows_crash and self._planned):
             return self._planned.get(member.replica, member.keys)
@@ -72,5 +74,8 @@ class Agreement:
 
 
 def _list_distinct(lists: Iterable[Keys | None]) -> list[Keys]:
-    """Most replicas share a few tuples, which are too long to hash or compare for each of them."""
+    """Return each list once, leaving out None.
+
+    Lists are told apart by identity: most replicas share a few tuples, which are too long to hash or compare each time.
+    """
     return list({id(keys): keys for keys in lists if keys is not None}.values())

@@ -31,7 +31,10 @@ def _cut_text(text: str, size: int) -> str:
 
 
 def _cut_path(path: tuple[str, ...], size: int) -> tuple[str, ...]:
-    """Each segment costs an extra byte, so that many short ones are bounded too."""
+    """Shorten a path to at most `size` bytes, and end it with an ellipsis if anything was cut.
+
+    Each separator counts as a byte, so that a path of many short segments is bounded too.
+    """
     for index, segment in enumerate(path[:-1]):
         left = size - len(segment.encode()) - 1
         if left < ELLIPSIS_BYTES:
