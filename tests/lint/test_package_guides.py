@@ -19,7 +19,12 @@ NESTED_PACKAGES = [
 ]
 """Each subfolder of these has a guide of its own, so it is enough to name the folder."""
 
-every_package = pytest.mark.parametrize("package", ["actors", "core/gateway", "core/paxos", *NESTED_PACKAGES])
+MAY_NAME_FOLDERS = ["cli", *NESTED_PACKAGES]
+"""The modules in `cli/commands/` are named after their commands, so they need no guide."""
+
+every_package = pytest.mark.parametrize(
+    "package", ["actors", "core/gateway", "core/paxos", "storage", *MAY_NAME_FOLDERS]
+)
 
 
 def list_named_files(package: str) -> list[Path]:
@@ -35,7 +40,7 @@ def list_named_files(package: str) -> list[Path]:
 def test_the_docstring_names_every_module(package: str) -> None:
     modules, named = [path for path in python_files(package) if path.name != "__init__.py"], list_named_files(package)
     assert modules
-    if package in NESTED_PACKAGES:
+    if package in MAY_NAME_FOLDERS:
         folders = set(named) - {ROOT / package, *(ROOT / package).parents}
         modules = [path for path in modules if folders.isdisjoint(path.parents)]
     assert [name_of(path) for path in modules if path not in named] == [], f"describe them in {package}/__init__.py"
