@@ -5,7 +5,7 @@ import time
 from dataclasses import replace
 from typing import Any, Final
 
-from ...client.ops.status import ClusterStatus, change_member, query_status
+from ...client.ops.status import ClusterStatus, change_member, query_majority, query_status
 from ...core.diagnostics.releases import describe_old_release
 from ...core.endpoints import normalize
 from ...core.errors import BadRequest, LessorError
@@ -18,7 +18,13 @@ from ..output import print_error, print_json
 from ..parser import Commands, Parser
 from ..polling import POLL_INTERVAL_S, POLL_TIMEOUT_S, Progress, poll_members
 from . import member_can_stop
-from .status import describe_non_members, explain_unhealthy, find_cluster_conflict, format_members
+from .status import (
+    describe_non_members,
+    explain_unhealthy,
+    find_cluster_conflict,
+    format_members,
+    warn_of_unresponsive_nodes,
+)
 
 SUMMARY: Final = "List the cluster's members, or change them one at a time, for example after losing a disk."
 NOTES: Final = """
@@ -145,9 +151,10 @@ def run(options: argparse.Namespace) -> int:
 
 def _fetch_membership(options: argparse.Namespace) -> StatusResponse:
     """Return the status of the node with the highest membership epoch."""
-    cluster = query_status(options.endpoints, options.request_timeout)
+    cluster = query_majority(options.endpoints, options.request_timeout)
     if not cluster.responses:
         raise _MemberError(explain_unhealthy(cluster))
+    warn_of_unresponsive_nodes("member list", cluster)
     return max(cluster.responses, key=lambda status: status.epoch)
 
 

@@ -82,6 +82,13 @@ def run(options: argparse.Namespace) -> int:
     return exit_codes.FAILED
 
 
+def warn_of_unresponsive_nodes(command: str, cluster: ClusterStatus) -> None:
+    """Name on stderr each endpoint that the command has had to do without."""
+    for node in dict.fromkeys(_mark_unresolved(cluster).nodes):
+        if node.response is None:
+            print_error(command, f"warning: continuing without {node.endpoint}: {node.error}")
+
+
 def _mark_unresolved(cluster: ClusterStatus) -> ClusterStatus:
     """Give unresponsive nodes a more specific error if their host name does not resolve."""
     hosts = set(find_unresolved_hosts(node.endpoint for node in cluster.nodes if node.response is None))

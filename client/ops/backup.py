@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Generator
-from typing import Final
+from typing import Final, NamedTuple
 
 from ...core.errors import Malformed
 from ...core.pacing import RetryTimer
@@ -13,7 +13,7 @@ from ...transport.packets import decode_packet, encode_packet
 from ..errors import NotAllowed, Unavailable
 from ..sansio.cluster import UNKNOWN_KIND
 from ..sync.lease_client import LeaseClient
-from .status import dial_node, query_status
+from .status import ClusterStatus, dial_node, query_majority
 
 RETRY_MS: Final = 500
 """The shortest interval between retries. A request may get lost, or the snapshot may not be ready yet."""
@@ -25,8 +25,19 @@ SOURCES_MAX: Final = 5
 """Maximum number of nodes to try, in case one stops responding mid-transfer."""
 
 
-def fetch_state(client: LeaseClient, endpoints: list[str], timeout: float) -> Generator[BackupChunk, None, None]:
-    """Yield the chunks of the leader's snapshot in order.
+class Source(NamedTuple):
+    """A leader that has applied every acknowledged request."""
+
+    endpoint: str
+    status: StatusResponse
+    """Its own status, or that of a follower if it is not among the endpoints."""
+    cluster: ClusterStatus
+
+
+def fetch_state(
+    client: LeaseClient, endpoints: list[str], timeout: float, source: Source | None = None
+) -> Generator[BackupChunk, None, None]:
+    """Yield the chunks of the leader's snapshot in order. If a `source` is given, try it first.
 
     The transfer may restart at offset 0 with a different slot. The caller must then discard all earlier chunks.
 
@@ -35,29 +46,30 @@ def fetch_state(client: LeaseClient, endpoints: list[str], timeout: float) -> Ge
         NotAllowed: the client's key lacks the operate right.
     """
     for retries_left in reversed(range(SOURCES_MAX)):
-        endpoint, status = find_source(client, endpoints, timeout)
+        source = source or find_source(client, endpoints, timeout)
         try:
-            yield from _fetch_from(endpoint, status.leader, timeout)
+            yield from _fetch_from(source.endpoint, source.status.leader, timeout)
         except Unavailable:
             if not retries_left:
                 raise
+            source = None
         else:
             return
 
 
-def find_source(client: LeaseClient, endpoints: list[str], timeout: float) -> tuple[str, StatusResponse]:
-    """Return the endpoint and status of a leader that has applied every acknowledged request, or raise Unavailable."""
+def find_source(client: LeaseClient, endpoints: list[str], timeout: float) -> Source:
+    """Return the node that has led both before and after a new request was committed, or raise Unavailable."""
     for _ in range(LEADER_ATTEMPTS_MAX):
-        before = query_status(endpoints, timeout)
+        before = query_majority(endpoints, timeout)
         client.validate(1)  # a barrier: like every read, it goes through the log
-        after = query_status(endpoints, timeout)
+        after = query_majority(endpoints, timeout)
         if not before.leader or (before.leader, before.ballot) != (after.leader, after.ballot):
             continue
         for node in after.nodes:
             if node.response is not None and node.response.node == after.leader:
-                return node.endpoint, node.response
+                return Source(node.endpoint, node.response, after)
         status = next(response for response in after.responses if response.leader == after.leader)
-        return status.leader_endpoint, status
+        return Source(status.leader_endpoint, status, after)
     raise Unavailable("the leader keeps changing", indefinite=False)
 
 

@@ -3,7 +3,7 @@
 import enum
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 
@@ -11,7 +11,7 @@ import zmq
 
 from ...core.ballot import NO_BALLOT, Ballot, quorum
 from ...core.diagnostics.conditions import ConditionKind
-from ...core.diagnostics.diagnosis import diagnose_cluster, newest_status
+from ...core.diagnostics.diagnosis import diagnose_cluster, has_confirmed_leader, newest_status
 from ...core.endpoints import is_valid, parse
 from ...core.errors import Malformed
 from ...core.value import frozen
@@ -40,6 +40,12 @@ _Request = StatusRequest | TransferLeadership | ChangeMember | InitCluster
 
 POLL_MS = 10
 """Interval between attempts to send while a connection is being established."""
+
+STRAGGLER_S = 2.0
+"""How long `query_majority` waits for the remaining nodes. A running node responds much sooner, however far away."""
+
+REPEAT_S = 0.25
+"""How often `query_majority` asks the responsive nodes again, since they may be about to elect a leader."""
 
 SURVEY_DIALS = 8
 """How many connections are opened at once to find the nodes behind an address. If all of them reach the same node as
@@ -193,7 +199,21 @@ def query_status(endpoints: Sequence[str], timeout: float = 2.0, key: KeyFile = 
     An endpoint that leads to several nodes, as a load balancer does, gets an entry for each node that was found there.
     """
     deadline = time.monotonic() + timeout
-    nodes = list(query_endpoints(endpoints, timeout, key).nodes)
+    return _survey(query_endpoints(endpoints, timeout, key), deadline, key)
+
+
+def query_majority(endpoints: Sequence[str], timeout: float) -> ClusterStatus:
+    """Like `query_status`, but once a majority has confirmed its leader, give the other nodes only `STRAGGLER_S`.
+
+    Do not use this for a diagnosis, because a late response may be the one that shows divergence or a second cluster.
+    """
+    deadline = time.monotonic() + timeout
+    return _survey(_query_each(endpoints, timeout, None, _wait_for_majority), deadline, None)
+
+
+def _survey(first: ClusterStatus, deadline: float, key: KeyFile) -> ClusterStatus:
+    """Add the other nodes behind each endpoint that leads to several."""
+    nodes, endpoints = list(first.nodes), [node.endpoint for node in first.nodes]
     shared = list(dict.fromkeys(node.endpoint for node in nodes if node.is_indirect))
     for _ in range(SURVEY_ROUNDS_MAX):
         remaining_s = deadline - time.monotonic()
@@ -217,7 +237,12 @@ def _has_missing_members(nodes: Sequence[NodeStatus]) -> bool:
 
 def query_endpoints(endpoints: Sequence[str], timeout: float, key: KeyFile = None) -> ClusterStatus:
     """Like `query_status`, but query only one node at each endpoint."""
-    nodes = {node.endpoint: node for node in _query(list(dict.fromkeys(endpoints)), StatusRequest(1), timeout, key)}
+    return _query_each(endpoints, timeout, key, _wait_for_all)
+
+
+def _query_each(endpoints: Sequence[str], timeout: float, key: KeyFile, wait: "_Wait") -> ClusterStatus:
+    found = _query(list(dict.fromkeys(endpoints)), StatusRequest(1), timeout, key, wait)
+    nodes = {node.endpoint: node for node in found}
     return ClusterStatus(tuple(nodes[endpoint] for endpoint in endpoints))
 
 
@@ -300,6 +325,10 @@ class _Query:
         self._closed = False
         self._disconnected = False
 
+    def repeat(self) -> None:
+        """Send the request again. The last response stays until a new one replaces it."""
+        self._sent_ns = 0
+
     def poll(self) -> None:
         """Send the request if it has not gone out yet, then process responses and connection events."""
         # the socket queues nothing until it is connected, so keep trying until the request goes out
@@ -328,15 +357,40 @@ class _Query:
             self.status = NodeStatus(self.endpoint, None, CLOSED_ERROR, failure=Failure.CLOSED)
 
 
-def _query(endpoints: list[str], request: _Request, timeout: float, key: KeyFile = None) -> list[NodeStatus]:
+_Wait = Callable[[Sequence[_Query], float], float]
+"""Waits for the queries for at most a timeout, and returns how many seconds it has allowed them."""
+
+
+def _wait_for_all(queries: Sequence[_Query], timeout: float) -> float:
+    _wait(queries, time.monotonic() + timeout)
+    return timeout
+
+
+def _wait_for_majority(queries: Sequence[_Query], timeout: float) -> float:
+    start = time.monotonic()
+    while (elapsed := time.monotonic() - start) < timeout and any(query.status is None for query in queries):
+        responses = {query: query.status.response for query in queries if query.status and query.status.response}
+        if has_confirmed_leader(list(responses.values())):
+            allowed = min(timeout, elapsed + STRAGGLER_S)
+            _wait(queries, start + allowed)
+            return round(allowed, 1)
+        for query in responses:
+            query.repeat()
+        _wait(queries, start + min(timeout, elapsed + REPEAT_S))
+    return timeout
+
+
+def _query(
+    endpoints: list[str], request: _Request, timeout: float, key: KeyFile = None, wait: _Wait = _wait_for_all
+) -> list[NodeStatus]:
     """Send the request on a new connection for each item of `endpoints`."""
     addresses, key = to_addresses(endpoints, key)
     with ExitStack() as stack:
         context = sockets.make_context(load_credentials(key))
         stack.callback(sockets.terminate_context, context)
         queries = [stack.enter_context(closing(_Query(context, address, request))) for address in addresses]
-        _wait(queries, time.monotonic() + timeout)
-        return [replace(query.result(timeout), endpoint=name) for query, name in zip(queries, endpoints, strict=True)]
+        allowed = wait(queries, timeout)
+        return [replace(query.result(allowed), endpoint=name) for query, name in zip(queries, endpoints, strict=True)]
 
 
 def _wait(queries: Sequence[_Query], deadline: float) -> None:

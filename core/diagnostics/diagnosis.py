@@ -387,6 +387,19 @@ def newest_status(statuses: Iterable[StatusResponse]) -> StatusResponse:
     return max(statuses, key=lambda status: (status.epoch, bool(status.members), status.applied_upto))
 
 
+def has_confirmed_leader(statuses: Sequence[StatusResponse]) -> bool:
+    """Return whether a leader has responded, and a majority of its members say that they follow it in its current term.
+
+    A deposed leader may still say that it leads, but a majority has elected its successor, and will not confirm it.
+    """
+    for leader in [status for status in statuses if status.leader == status.node and status.members]:
+        term = leader.identity, leader.ballot, leader.leader
+        voters = {it.node for it in statuses if (it.identity, it.ballot, it.leader) == term and leader.includes(it)}
+        if len(voters) >= quorum(len(leader.members)):
+            return True
+    return False
+
+
 def filter_members(statuses: Sequence[StatusResponse]) -> list[StatusResponse]:
     """Return the statuses of voting members, or all statuses if no cluster has been bootstrapped yet."""
     if all(map(_is_empty, statuses)):

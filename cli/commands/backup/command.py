@@ -27,6 +27,7 @@ from ...parser import Commands, Parser
 from ...polling import Progress
 from ...tempdir import temporary_directory
 from ..serve import parse_store_url
+from ..status import warn_of_unresponsive_nodes
 from .archive import BackupHeader
 from .destination import Destination, open_destination
 
@@ -34,6 +35,9 @@ SUMMARY: Final = "Save the state of a running cluster, or of a stopped node, to 
 NOTES: Final = """
 The backup is a point-in-time snapshot that includes every write acknowledged before the command started. Clients are
 not blocked while it runs. Use `lessor restore` to create a new cluster from it.
+
+It needs only a majority of the members, with their leader. Once those have responded, it waits two seconds for the
+others, and names on stderr any that it continues without.
 
 Use --from-data to recover from the permanent loss of a majority of the nodes. It reads the data directory of a stopped
 node without modifying it. The cluster's most recent writes may be missing, so if several nodes survive, back up each
@@ -112,9 +116,11 @@ def run(options: argparse.Namespace) -> int:
 
 def _back_up_cluster(options: argparse.Namespace, destination: Destination) -> BackupHeader:
     with connect_client(options) as client:
-        _, status = find_source(client, options.endpoints, options.request_timeout)
-        with closing(fetch_state(client, options.endpoints, options.request_timeout)) as chunks:
-            return destination.write(_new_header(status.cluster, status.identity), _show_progress(chunks))
+        source = find_source(client, options.endpoints, options.request_timeout)
+        warn_of_unresponsive_nodes("backup", source.cluster)
+        header = _new_header(source.status.cluster, source.status.identity)
+        with closing(fetch_state(client, options.endpoints, options.request_timeout, source)) as chunks:
+            return destination.write(header, _show_progress(chunks))
 
 
 def _show_progress(chunks: Iterable[BackupChunk]) -> Iterator[BackupChunk]:

@@ -58,7 +58,7 @@ class Node:
 @pytest.fixture
 def source(monkeypatch):
     node = Node()
-    monkeypatch.setattr(backup, "query_status", lambda *_: seen(LEADER))
+    monkeypatch.setattr(backup, "query_majority", lambda *_: seen(LEADER))
     monkeypatch.setattr(backup, "dial_node", node.dial)
     monkeypatch.setattr(backup, "sockets", node)
     monkeypatch.setattr(backup, "time", SimpleNamespace(monotonic=lambda: node.now))
@@ -113,13 +113,20 @@ def test_a_chunk_is_requested_again_after_a_bad_response(source, bad_response):
     ids=["no leader", "reelected"],
 )
 def test_only_a_node_that_led_throughout_the_barrier_is_a_source(monkeypatch, statuses):
-    monkeypatch.setattr(backup, "query_status", Mock(side_effect=itertools.cycle(map(seen, statuses))))
+    monkeypatch.setattr(backup, "query_majority", Mock(side_effect=itertools.cycle(map(seen, statuses))))
     with pytest.raises(Unavailable, match="the leader keeps changing"):
         backup.find_source(Mock(), [ENDPOINT], TIMEOUT_S)
 
 
 def test_a_follower_names_a_leader_that_is_not_among_the_endpoints(monkeypatch):
     follower = replace(LEADER, node=2, role="follower")
-    monkeypatch.setattr(backup, "query_status", lambda *_: seen(follower, "tcp://b:1"))
-    endpoint, status = backup.find_source(Mock(), ["tcp://b:1"], TIMEOUT_S)
+    monkeypatch.setattr(backup, "query_majority", lambda *_: seen(follower, "tcp://b:1"))
+    endpoint, status, _ = backup.find_source(Mock(), ["tcp://b:1"], TIMEOUT_S)
     assert (endpoint, status.leader) == (ENDPOINT, 1)
+
+
+def test_a_source_that_has_failed_is_not_tried_again_without_a_new_barrier(source):
+    client, given = Mock(), backup.Source(ENDPOINT, LEADER, seen(LEADER))
+    with pytest.raises(Unavailable):
+        list(backup.fetch_state(client, [ENDPOINT], TIMEOUT_S, given))
+    assert (source.dials, client.validate.call_count) == (backup.SOURCES_MAX, backup.SOURCES_MAX - 1)

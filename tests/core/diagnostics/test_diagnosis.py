@@ -17,6 +17,7 @@ from lessor.core.diagnostics.diagnosis import (
     diagnose_cluster,
     diagnose_node,
     find_empty_replica,
+    has_confirmed_leader,
 )
 from lessor.core.diagnostics.maintenance import find_stop_blocker
 from lessor.core.diagnostics.releases import STATE_VERSIONS, describe_old_release
@@ -391,3 +392,29 @@ def test_terms_that_do_not_rise_with_the_log_are_a_divergence(slot: int, term: i
     nodes = [status(node, term_counter=5, term_node=1) for node in (1, 2)] + [status(3, applied_upto=slot, **counters)]
     has_diverged = (term == 4 and slot >= 70) or (term == 6 and slot <= 70)
     assert cluster_conditions(*nodes) == [("diverged", 0)] * has_diverged
+
+
+NEXT_TERM = {"ballot": Ballot(4, 2), "leader": 2}
+
+
+@pytest.mark.parametrize(
+    ("statuses", "expected"),
+    [
+        pytest.param([status(1), status(2)], True, id="a majority"),
+        pytest.param([status(1, size=1)], True, id="one server"),
+        pytest.param([status(1), status(2, **NEXT_TERM), status(3, **NEXT_TERM)], True, id="beside a deposed leader"),
+        pytest.param([status(1)], False, id="the leader alone"),
+        pytest.param([status(1), status(1)], False, id="the leader at two addresses"),
+        pytest.param([status(2), status(3)], False, id="without the leader"),
+        pytest.param([status(1, size=5), status(2, size=5)], False, id="two of five"),
+        pytest.param([status(1), status(3, **NEXT_TERM)], False, id="a deposed leader"),
+        pytest.param([status(1), status(3, leader=0)], False, id="an election"),
+        pytest.param([status(1), status(3, ballot=Ballot(2, 1))], False, id="an earlier term"),
+        pytest.param([status(1), status(2, identity=78)], False, id="another cluster"),
+        pytest.param([status(1), status(4)], False, id="a non-member"),
+        pytest.param([status(1), status(2, incarnation=99)], False, id="a replaced node"),
+        pytest.param([status(1, members=())], False, id="unknown members"),
+    ],
+)
+def test_a_leader_is_confirmed_only_by_a_majority_of_its_members(statuses, expected):
+    assert has_confirmed_leader(statuses) is expected
