@@ -7,7 +7,9 @@ import pytest
 
 from lessor import NotAllowed, Unavailable
 from lessor.client.ops.doctor import probe as probing
+from lessor.client.ops.doctor.findings import run_checks
 from lessor.client.ops.status import UNREACHABLE_ERROR, Failure, NodeStatus
+from lessor.client.sansio.work.reading import Reading
 from lessor.core.diagnostics.conditions import WARNING
 
 from ...cli.test_doctor import ENDPOINTS, expect_problem, probe, problems, status
@@ -27,6 +29,16 @@ def test_a_failure_to_list_the_names_is_a_warning(node, monkeypatch, error, text
 
 def test_a_key_that_may_not_list_the_names_is_no_problem(node, monkeypatch):
     assert problems(probe_names(node, monkeypatch, NotAllowed("it may only monitor"))) == []
+
+
+@pytest.mark.parametrize(("unanswered", "is_read"), [("_list_quotas", False), ("_list_names", True)])
+def test_the_work_is_read_only_if_the_leader_has_responded(node, monkeypatch, unanswered, is_read):
+    monkeypatch.setattr(probing, "SAMPLE_INTERVAL_S", 0)
+    monkeypatch.setattr(probing, unanswered, Mock(side_effect=TimeoutError))
+    monkeypatch.setattr(probing, "_probe_work", read := Mock(return_value=Reading(())))
+    findings = run_checks(probing.probe_cluster([node.endpoints], 60, with_work=True))
+    assert read.called == is_read
+    assert any(it.level == WARNING and "nothing was read" in it.text for it in findings) != is_read
 
 
 def test_followers_hidden_by_a_load_balancer_are_only_a_warning():
