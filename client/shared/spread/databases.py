@@ -3,19 +3,30 @@
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
-from contextvars import copy_context
+from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar, copy_context
 from copy import copy
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 OnError: TypeAlias = Callable[[BaseException], None]
 
+UNSAVED: Final = (
+    "a commit did not save the objects that spread's caller had loaded, because each handler, and the list's function, "
+    "has a session of its own; load them again there, for example with `db.session.get`"
+)
+
+_commit_check: ContextVar[Callable[[Any], None] | None] = ContextVar("lessor_commit_check", default=None)
+
 
 @contextmanager
-def own_flask_sessions(on_error: OnError) -> Iterator[None]:
-    """Give the block its own Flask-SQLAlchemy sessions, if the current application has any, and then remove them."""
+def own_flask_sessions(on_error: OnError, on_unsaved: OnError) -> Iterator[None]:
+    """Give the block its own Flask-SQLAlchemy sessions, if the current application has any, and then remove them.
+
+    `on_unsaved` is called whenever one of them commits while a session of the caller has modified objects.
+    """
     pid, cleanups = os.getpid(), ExitStack()
+    _attempt(partial(_watch_commits, cleanups, on_unsaved), on_error)
     _attempt(partial(_separate_sessions, cleanups, on_error), on_error)
     try:
         yield
@@ -58,11 +69,51 @@ def _separate_sessions(cleanups: ExitStack, on_error: OnError) -> None:
     for variable in variables:
         cleanups.callback(variable.reset, variable.set(own))
     for extension in extensions:
-        registry = getattr(extension.session, "registry", None)  # tests often put a plain session there
+        registry = _get_registry(extension)
         if registry is not None and not registry.has():  # with a custom `scopefunc`, it may still be the caller's
             cleanups.callback(_attempt, extension.session.remove, on_error)
     for variable in variables:
         cleanups.callback(variable.set, own)  # this runs first, in case the block has left another context pushed
+
+
+def _watch_commits(cleanups: ExitStack, on_unsaved: OnError) -> None:
+    """Have the sessions that are created in this context check the caller's sessions whenever they commit."""
+    registries = [each for each in map(_get_registry, _find_extensions()) if each is not None and each.has()]
+    for registry in registries:
+        if not isinstance(registry.createfunc, _WatchingFactory):
+            registry.createfunc = _WatchingFactory(registry.createfunc)
+    if callers := [registry() for registry in registries]:
+        cleanups.callback(_commit_check.reset, _commit_check.set(partial(_check_commit, callers, on_unsaved)))
+
+
+class _WatchingFactory:
+    """Wraps the function that creates a scoped session, and adds the current context's check, if any, to each one.
+
+    A listener for the sessions' class cannot be added safely while other threads commit. One for a session that is
+    created in advance would be lost at `db.session.remove()`, and make `db.session(**options)` raise.
+    """
+
+    def __init__(self, create: Callable[[], Any]) -> None:
+        self._create = create
+
+    def __call__(self) -> Any:
+        session = self._create()
+        if (check := _commit_check.get()) is not None:
+            with suppress(Exception):  # tests may create something else than a session
+                sys.modules["sqlalchemy"].event.listen(session, "before_commit", check)
+        return session
+
+
+def _check_commit(callers: list[Any], on_unsaved: OnError, _session: object) -> None:
+    with suppress(Exception):  # a log filter that raises must not fail the commit
+        # Unlike `Session.dirty`, this does not iterate over the objects, which other handlers may be changing.
+        if any(session.identity_map.check_modified() for session in callers):
+            on_unsaved(RuntimeError(UNSAVED))
+
+
+def _get_registry(extension: Any) -> Any:
+    """Return the registry of the extension's scoped session, or None if a test has put a plain session there."""
+    return getattr(extension.session, "registry", None)
 
 
 def _find_extensions() -> set[Any]:

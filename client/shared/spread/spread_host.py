@@ -93,6 +93,7 @@ class SpreadHost:
         self._context = copy_context()
         self._handler_failures = FailureLog(self._label, "the handler")
         self._cleanup_failures = FailureLog(self._label, "the database cleanup")
+        self._unsaved_updates = FailureLog(self._label, "an update")
         self._replica = Replica(self._protocol, terms, self)
         self._shards: dict[Run, BaseShard] = {}  # those whose handlers have not ended
         self._failures: dict[Run, Failure] = {}  # until the replica is told that these runs have ended
@@ -217,8 +218,8 @@ class SpreadHost:
             for run in list(self._shards):
                 self.stop_handler(run)
         is_over = self._has_left and not self._shards
-        self._handler_failures.report(is_final=is_over)
-        self._cleanup_failures.report(is_final=is_over)
+        for failures in (self._handler_failures, self._cleanup_failures, self._unsaved_updates):
+            failures.report(is_final=is_over)
         return is_over
 
     def _begin_handler(self, run: Run) -> bool:

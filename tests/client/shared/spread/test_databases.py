@@ -1,9 +1,13 @@
 """Handlers and list functions get database sessions of their own, and leave no connection open."""
 
+import logging
+import re
 import subprocess
 import sys
 import threading
+from contextlib import nullcontext
 from contextvars import ContextVar
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -51,6 +55,7 @@ def make_site(tmp_path):
 
         class Entry(db.Model):
             id = db.Column(db.Integer, primary_key=True)
+            position = db.Column(db.Integer, default=0)
 
         class Archived(db.Model):
             __bind_key__ = "archive"
@@ -171,6 +176,86 @@ def test_the_callers_objects_stay_in_its_session(client, site):
         site.db.session.commit()
         results = spread(client, [0], lambda: (entry.id, entry in site.db.session, site.db.session.merge(entry).id))
         assert (results, entry in site.db.session) == ([(7, False, 7)], True)
+
+
+def load_entries(site, count):
+    site.db.session.add_all([site.Entry(id=number) for number in range(count)])
+    site.db.session.commit()
+    return site.Entry.query.all()
+
+
+def list_unsaved(caplog):
+    return [record for record in caplog.records if "an update" in record.getMessage()]
+
+
+def test_commits_that_miss_the_callers_objects_are_logged_once_and_then_counted(client, site, caplog):
+    handlers, commits, statements = 4, 50, []
+
+    def change(number):
+        for entry in entries[number::handlers]:
+            entry.position += 1  # the caller's set of modified objects grows while the other handlers check it
+            site.db.session.commit()
+
+    with site.app.app_context():
+        entries = load_entries(site, handlers * commits)
+        sqlalchemy.event.listen(site.db.engine, "before_cursor_execute", lambda *args: statements.append(args[2]))
+        interval = sys.getswitchinterval()
+        sys.setswitchinterval(1e-6)
+        try:
+            results = spread(client, range(handlers), *[partial(change, number) for number in range(handlers)])
+        finally:
+            sys.setswitchinterval(interval)
+        assert (results, statements, len(site.db.session.dirty)) == ([None] * handlers, [], len(entries))
+    (first,) = [record for record in list_unsaved(caplog) if record.exc_info]
+    assert (first.levelname, "session" in first.message, "load" in str(first.exc_info[1])) == ("ERROR", True, True)
+    assert sum(map(int, re.findall(r"an update failed (\d+) more", caplog.text))) == len(entries) - 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("place", ["after remove", "own context", "list"])
+def test_a_missed_object_is_logged_from_every_new_session(client, site, caplog, place):
+    def change():
+        site.db.session()
+        site.db.session.remove()
+        with site.app.app_context() if place == "own context" else nullcontext():
+            entry.position += 1
+            site.db.session.commit()
+        return [0]
+
+    with site.app.app_context():
+        (entry,) = load_entries(site, 1)
+        spread(client, *((change, list) if place == "list" else ([0], change)))
+    assert len(list_unsaved(caplog)) == 1
+
+
+@pytest.mark.slow
+def test_commits_that_miss_nothing_are_not_logged(client, site, caplog):
+    def change():
+        site.db.session(autoflush=False)  # this raises if the handler's session has been created for it
+        site.db.session.remove()
+        site.db.session.get(site.Entry, entry.id).position += 1
+        site.db.session.commit()
+
+    with site.app.app_context():
+        (entry,) = load_entries(site, 1)
+        assert spread(client, [0], change) == [None]
+        entry.position = 5
+        with site.app.app_context():  # outside a handler
+            site.db.session.commit()
+    assert list_unsaved(caplog) == []
+
+
+@pytest.mark.slow
+def test_a_log_filter_that_raises_does_not_fail_the_commit(client, site, monkeypatch):
+    monkeypatch.setattr(logging.getLogger("lessor.client.spread"), "filters", [lambda it: it.levelno < 40 or 1 / 0])
+
+    def change():
+        entry.position += 1
+        site.db.session.commit()
+
+    with site.app.app_context():
+        (entry,) = load_entries(site, 1)
+        assert spread(client, [0], change) == [None]
 
 
 @pytest.mark.slow
