@@ -250,7 +250,11 @@ def check_max_hold(api, row):
 
 
 def check_progress_timeout(api, row):
-    assert loss(api, row, ttl=1, progress_timeout=0.001) is Loss.NO_PROGRESS
+    """If this process stalls at the lease's deadline, the client rightly reports a plain expiry, so try again."""
+    for _ in range(3):
+        if (reported := loss(api, row, ttl=1, progress_timeout=0.001)) is not Loss.EXPIRED:
+            break
+    assert reported is Loss.NO_PROGRESS
 
 
 def check_on_lost(api, row):
