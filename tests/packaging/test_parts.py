@@ -10,6 +10,8 @@ from unittest.mock import Mock
 import pytest
 
 from ..conftest import pytest_collection_modifyitems
+from ..sim.mutants.registry import MUTANTS
+from ..sim.test_mutants import select_mutants
 from ..support.project import ROOT
 
 needs_git = pytest.mark.skipif(shutil.which("git") is None, reason="Git is not installed")
@@ -88,6 +90,16 @@ def test_every_test_is_in_exactly_one_part(monkeypatch: pytest.MonkeyPatch) -> N
     for part in (0, 5):
         with pytest.raises(pytest.UsageError):
             select(part)
+
+
+def test_every_mutant_is_in_exactly_one_part(monkeypatch: pytest.MonkeyPatch) -> None:
+    def select(every: int, part: int) -> list[str]:
+        monkeypatch.setenv("LESSOR_MUTANTS_EVERY", str(every))
+        monkeypatch.setenv("LESSOR_TEST_PART", str(part))
+        return select_mutants()
+
+    assert sorted(name for part in range(1, 17) for name in select(16, part)) == sorted(MUTANTS)
+    assert select(1, 3) == list(MUTANTS)  # that part is meant for the other stages
 
 
 @pytest.mark.slow
