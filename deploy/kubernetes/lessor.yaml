@@ -49,7 +49,12 @@ spec:
       labels: {app: lessor}
     spec:
       enableServiceLinks: false
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -59,6 +64,7 @@ spec:
       containers:
         - name: lessor
           image: registry.example.com/lessor:0.12.0
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           # pod ordinals start at 0, node IDs at 1
           command: [sh, -c, 'exec lessor serve --node-id $((${HOSTNAME##*-} + 1))']
           env:

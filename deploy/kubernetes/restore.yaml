@@ -7,10 +7,16 @@ metadata:
 spec:
   restartPolicy: Never
   terminationGracePeriodSeconds: 1 # `sleep` has nothing to finish
-  securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 10001
+    runAsGroup: 10001
+    fsGroup: 10001
+    seccompProfile: {type: RuntimeDefault}
   containers:
     - name: restore
       image: registry.example.com/lessor:0.12.0
+      securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
       command: [sleep, "3600"]
       workingDir: /data
       volumeMounts:

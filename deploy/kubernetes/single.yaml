@@ -33,10 +33,16 @@ spec:
       labels: {app: lessor}
     spec:
       enableServiceLinks: false
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: lessor
           image: registry.example.com/lessor:0.12.0
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           command: # `kubectl scale` or an autoscaler can add pods, but they refuse to start
             - sh
             - -c
