@@ -1,5 +1,7 @@
 """Validates the Kubernetes job manifests and runs their container commands locally."""
 
+import os
+import re
 import shlex
 import signal
 from collections.abc import Callable
@@ -9,6 +11,8 @@ import yaml
 
 from lessor.core.endpoints import parse_list, split_url
 
+from ..docs.manual import page_with
+from ..support.processes import has_process_exited
 from ..support.waiting import until
 from .recipe import SOON_S, Recipe, check_turns
 
@@ -21,7 +25,7 @@ def container_command(site: Recipe, manifest: str) -> str:
     pod = job["spec"]["template"]["spec"]
     assert pod["restartPolicy"] in ("Never", "OnFailure"), "others are refused for a job"
     (container,) = pod["containers"]
-    assert container.keys() == {"name", "image", "command", "env"}
+    assert container.keys() == {"name", "image", "securityContext", "command", "env"}
     assert all(isinstance(arg, str) for arg in container["command"]), "YAML reads some arguments as numbers or flags"
     (variable,) = container["env"]
     assert variable["name"] == "LESSOR_ENDPOINTS"
@@ -36,6 +40,24 @@ def test_jobs_take_turns_when_one_stops_and_when_one_is_killed(recipe: Callable[
     last = check_turns(site, container_command(site, "import-orders.yaml"), stopped=128 + signal.SIGTERM)
     site.finish_work()
     assert last.wait(SOON_S) == 0
+
+
+@pytest.mark.slow
+def test_the_retry_of_a_killed_cron_job_does_the_work(recipe: Callable[[str], Recipe]) -> None:
+    """The retry finds the lease of the killed container, so an option that skips a run would skip its work."""
+    (advice,) = (text for text in page_with("In a CronJob").prose.split("\n\n") if "In a CronJob" in text)
+    added = re.findall(r"\b[Aa]dd\s+`(-[^`]+)`", advice)
+    site = recipe("import-orders.yaml")
+    command = container_command(site, "import-orders.yaml").replace(" -- ", " ".join(["", *added, "-- "]))
+    killed = site.start_unlisted(command)
+    site.wait_for_start(1)
+    os.killpg(killed.pid, signal.SIGKILL)
+    killed.wait(SOON_S)
+    until(lambda: has_process_exited(site.notes("began")[0].pid), "the work is killed")
+    site.finish_work()
+    assert site.start_unlisted(command).wait(SOON_S) == 0
+    assert [note.what for note in site.notes()] == ["began", "began", "ended"]
+    assert "`concurrencyPolicy: Forbid`" in advice, "otherwise, the runs would pile up behind a slow one"
 
 
 @pytest.mark.progress_messages
