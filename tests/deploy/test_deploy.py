@@ -18,7 +18,7 @@ from lessor.core import limits
 from lessor.core.diagnostics.capacity import DISK_LOW_BYTES
 from lessor.core.effects import Role
 
-from ..docs.manual import example, page_with
+from ..docs.manual import example, examples, page_with
 from ..support.project import ROOT
 from ..support.sockets import free_port
 
@@ -85,6 +85,27 @@ def test_the_kubernetes_pods_are_the_cluster_members(monkeypatch: pytest.MonkeyP
     assert [mount["mountPath"] for mount in container["volumeMounts"]] == [str(options.data)]
     labels = nodes["spec"]["template"]["metadata"]["labels"]
     assert labels == service["spec"]["selector"] == budget["spec"]["selector"]["matchLabels"]
+
+
+def test_every_pod_has_the_settings_of_the_restricted_standard() -> None:
+    """The deep tests in tests/frameworks/ ask a real API server, which also knows what a pod must not have."""
+    texts = [path.read_text() for path in (DEPLOY / "kubernetes").glob("*.yaml")]
+    texts += [block.text for block in examples("yaml") if "apiVersion:" in block.text]
+    pods = []
+    for manifest in (manifest for text in texts for manifest in yaml.safe_load_all(text)):
+        spec = manifest.get("spec", {})
+        spec = spec.get("jobTemplate", {}).get("spec", spec)
+        spec = spec.get("template", {}).get("spec", spec)
+        if "containers" in spec:
+            pods.append((manifest["metadata"]["name"], spec))
+    assert {name for name, _ in pods} >= {"lessor", "lessor-restore", "import-orders", "no-imports"}
+    for name, pod in pods:
+        for container in (*pod.get("initContainers", ()), *pod["containers"]):
+            own = container.get("securityContext", {})
+            assert (own.get("allowPrivilegeEscalation"), own.get("capabilities")) == (False, {"drop": ["ALL"]}), name
+            settings = pod["securityContext"] | own
+            assert (settings["runAsNonRoot"], settings["seccompProfile"]) == (True, {"type": "RuntimeDefault"}), name
+            assert settings["runAsUser"] > 0, "the kubelet refuses an image whose user is root, or is given by name"
 
 
 def test_compose_starts_one_node_on_each_host(monkeypatch: pytest.MonkeyPatch) -> None:

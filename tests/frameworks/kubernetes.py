@@ -30,6 +30,8 @@ NETWORK = "10.88.0.0/24"
 SERVER = "https://127.0.0.1:6443"
 SOON_S = 120.0
 LAST_LINES = 15
+RESTRICTED = [f"pod-security.kubernetes.io/{mode}=restricted" for mode in ("enforce", "warn")]
+"""Only pods are refused. A StatefulSet or a Job is accepted with a warning, and then gets no pods."""
 
 # The namespaces' init process exits when its stdin closes, even if the test process is killed. The kernel then
 # kills the others and removes their mounts, including /run with all the cluster's files. Only the control groups
@@ -174,7 +176,7 @@ class Kubernetes:
         until(lambda: not self._kill(node), f"{node} is dead", timeout=SOON_S)
 
     def start(self, images: Sequence[str]) -> None:
-        """Start all parts, and wait until the nodes are ready."""
+        """Start all parts, and wait until the nodes are ready. Only pods that meet the strictest standard can run."""
         self._start_server()
         self._load(images)
         until(lambda: self.kubectl("get", "--raw=/readyz", check=False) == "ok", "Kubernetes responds", timeout=SOON_S)
@@ -190,6 +192,7 @@ class Kubernetes:
         known = "the nodes are known"
         until(lambda: self.kubectl("get", "nodes", "--output=name").count("\n") == len(NODES), known, timeout=SOON_S)
         self.kubectl("wait", "nodes", "--all", "--for=condition=Ready", f"--timeout={SOON_S}s")
+        self.kubectl("label", "namespace", "default", *RESTRICTED)
 
     def wait(self) -> None:
         """Wait until all programs have ended."""

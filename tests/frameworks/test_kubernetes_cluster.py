@@ -30,6 +30,7 @@ FROM {lessor}
 USER root
 WORKDIR /app
 COPY orders.py shop/
+RUN chown lessor shop
 ENTRYPOINT ["sleep", "infinity"]
 """
 ENDINGS = """
@@ -144,6 +145,18 @@ def cluster(machines: Kubernetes) -> Iterator[Kubernetes]:
         machines.offer_disk(node)
     yield machines
     machines.print_state()
+
+
+def test_every_pod_is_admitted_under_the_restricted_standard(cluster: Kubernetes) -> None:
+    """The other tests run the pods under that standard, but a refused one would only make them time out."""
+    root = cluster.shell("kubectl run root --image=any --dry-run=server", ROOT, check=False)
+    assert 'forbidden: violates PodSecurity "restricted' in root.stderr, "the standard is not enforced"
+    apply = "apply --dry-run=server --warnings-as-errors"
+    for name in ("lessor", "single", "restore"):
+        cluster.shell(f"kubectl {apply} --filename=deploy/kubernetes/{name}.yaml", ROOT)
+    cluster.shell(f"kubectl {apply} --kustomize=deploy/kubernetes", ROOT)
+    for job in JOBS:
+        cluster.kubectl(*apply.split(), "--filename=-", given=yaml.safe_load(job))
 
 
 def test_the_manifest_applies_to_a_stateful_set_with_rolling_updates(cluster: Kubernetes) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import yaml
 
 from ..support.hosts import SAVE_EXPORTS
 from ..support.one_server import CLIENTS, Deployment, follow_every_procedure, quoted, typed
@@ -22,6 +23,25 @@ MANIFEST = "deploy/kubernetes/single.yaml"
 (IMAGE,) = re.findall(r"image: (.*)", (ROOT / MANIFEST).read_text(encoding="utf-8"))
 NEXT_IMAGE, IDLE_IMAGE = f"{IMAGE}-next", f"{IMAGE}-idle"
 CREATE_SECRET, APPLY, *WAIT = typed(f"kubectl apply -f {MANIFEST}").splitlines(keepends=True)
+SHOP = f"""
+apiVersion: v1
+kind: Pod
+metadata:
+  name: shop
+spec:
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 10001
+    seccompProfile:
+      type: RuntimeDefault
+  containers:
+    - name: shop
+      image: {IDLE_IMAGE}
+      securityContext:
+        allowPrivilegeEscalation: false
+        capabilities:
+          drop: [ALL]
+"""
 
 
 class Single(Deployment):
@@ -78,7 +98,7 @@ def machines() -> Iterator[Kubernetes]:
     idle = f'FROM {IMAGE}\nENTRYPOINT ["sleep", "infinity"]'
     subprocess.run([*build, IDLE_IMAGE, "-"], input=idle, text=True, check=True, timeout=400)
     with kubernetes([IMAGE, NEXT_IMAGE, IDLE_IMAGE]) as cluster:
-        cluster.kubectl("run", "shop", f"--image={IDLE_IMAGE}")
+        cluster.kubectl("create", "--filename=-", given=yaml.safe_load(SHOP))
         cluster.kubectl("wait", "pod/shop", "--for=condition=Ready", f"--timeout={SOON_S}s")
         yield cluster
 
