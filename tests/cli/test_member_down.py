@@ -1,6 +1,5 @@
 """`backup` and `member list` need only a majority with its leader, and never mistake a deposed leader for it."""
 
-import time
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -52,7 +51,7 @@ def script(monkeypatch):
 
     monkeypatch.setattr(querying, "_Query", Query)
     monkeypatch.setattr(querying, "_wait", wait)
-    monkeypatch.setattr(querying, "time", SimpleNamespace(monotonic=lambda: clock.now, sleep=time.sleep))
+    monkeypatch.setattr(querying, "time", SimpleNamespace(monotonic=lambda: clock.now))
     return play
 
 
