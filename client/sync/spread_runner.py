@@ -83,7 +83,7 @@ class SpreadRunner(SpreadHost):
         return own_flask_sessions(self._cleanup_failures.add, self._log_unsaved)
 
     def _log_unsaved(self, error: BaseException, shard: tuple[str, ...] = ()) -> None:
-        self._unsaved_updates.add(error, shard, ", because its object belongs to the caller's database session")
+        self._unsaved_updates.add(error, shard, ": a commit has left the changes in the caller's session unsaved")
 
     # --- the supervisor ----------------------------------------------------------------------------------------------
 

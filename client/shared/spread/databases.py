@@ -12,8 +12,9 @@ from typing import Any, Final, TypeAlias
 OnError: TypeAlias = Callable[[BaseException], None]
 
 UNSAVED: Final = (
-    "a commit did not save the objects that spread's caller had loaded, because each handler, and the list's function, "
-    "has a session of its own; load them again there, for example with `db.session.get`"
+    "the session of spread's caller has changes that this commit does not save, because each handler, and the list's "
+    "function, has a session of its own; load the objects again there, for example with `db.session.get`, and commit "
+    "the caller's own changes before it calls spread"
 )
 
 _commit_check: ContextVar[Callable[[Any], None] | None] = ContextVar("lessor_commit_check", default=None)
@@ -106,9 +107,16 @@ class _WatchingFactory:
 
 def _check_commit(callers: list[Any], on_unsaved: OnError, _session: object) -> None:
     with suppress(Exception):  # a log filter that raises must not fail the commit
-        # Unlike `Session.dirty`, this does not iterate over the objects, which other handlers may be changing.
-        if any(session.identity_map.check_modified() for session in callers):
+        if any(map(_has_modified_objects, callers)):
             on_unsaved(RuntimeError(UNSAVED))
+
+
+def _has_modified_objects(session: Any) -> bool:
+    """Return whether a session has uncommitted updates, including those that a lazy load has already flushed.
+
+    Unlike `Session.dirty`, this does not iterate over the objects, which other handlers may be changing.
+    """
+    return bool(session.identity_map.check_modified() or getattr(session.get_transaction(), "_dirty", None))
 
 
 def _get_registry(extension: Any) -> Any:

@@ -93,7 +93,7 @@ class SpreadHost:
         self._context = copy_context()
         self._handler_failures = FailureLog(self._label, "the handler")
         self._cleanup_failures = FailureLog(self._label, "the database cleanup")
-        self._unsaved_updates = FailureLog(self._label, "an update")
+        self._unsaved_updates = FailureLog(self._label, "the check for unsaved changes")
         self._replica = Replica(self._protocol, terms, self)
         self._shards: dict[Run, BaseShard] = {}  # those whose handlers have not ended
         self._failures: dict[Run, Failure] = {}  # until the replica is told that these runs have ended

@@ -185,7 +185,7 @@ def load_entries(site, count):
 
 
 def list_unsaved(caplog):
-    return [record for record in caplog.records if "an update" in record.getMessage()]
+    return [record for record in caplog.records if "unsaved changes" in record.getMessage()]
 
 
 def test_commits_that_miss_the_callers_objects_are_logged_once_and_then_counted(client, site, caplog):
@@ -208,17 +208,19 @@ def test_commits_that_miss_the_callers_objects_are_logged_once_and_then_counted(
         assert (results, statements, len(site.db.session.dirty)) == ([None] * handlers, [], len(entries))
     (first,) = [record for record in list_unsaved(caplog) if record.exc_info]
     assert (first.levelname, "session" in first.message, "load" in str(first.exc_info[1])) == ("ERROR", True, True)
-    assert sum(map(int, re.findall(r"an update failed (\d+) more", caplog.text))) == len(entries) - 1
+    assert sum(map(int, re.findall(r"unsaved changes failed (\d+) more", caplog.text))) == len(entries) - 1
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("place", ["after remove", "own context", "list"])
+@pytest.mark.parametrize("place", ["after remove", "own context", "list", "after an autoflush"])
 def test_a_missed_object_is_logged_from_every_new_session(client, site, caplog, place):
     def change():
         site.db.session()
         site.db.session.remove()
         with site.app.app_context() if place == "own context" else nullcontext():
             entry.position += 1
+            if place == "after an autoflush":
+                sqlalchemy.orm.object_session(entry).query(site.Entry).count()  # as a lazy load does
             site.db.session.commit()
         return [0]
 
