@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from lessor import NotAllowed, Unavailable
+from lessor import BadRequest, NotAllowed, Unavailable
 from lessor.client.ops.doctor import probe as probing
 from lessor.client.ops.doctor.findings import run_checks
 from lessor.client.ops.status import UNREACHABLE_ERROR, Failure, NodeStatus
@@ -31,10 +31,17 @@ def test_a_key_that_may_not_list_the_names_is_no_problem(node, monkeypatch):
     assert problems(probe_names(node, monkeypatch, NotAllowed("it may only monitor"))) == []
 
 
-@pytest.mark.parametrize(("unanswered", "is_read"), [("_list_quotas", False), ("_list_names", True)])
-def test_the_work_is_read_only_if_the_leader_has_responded(node, monkeypatch, unanswered, is_read):
+@pytest.mark.parametrize(
+    ("query", "error", "is_read"),
+    [
+        ("_list_quotas", TimeoutError, False),
+        ("_list_names", TimeoutError, True),
+        ("_list_quotas", BadRequest("old"), True),
+    ],
+)
+def test_the_work_is_read_only_if_the_leader_has_responded(node, monkeypatch, query, error, is_read):
     monkeypatch.setattr(probing, "SAMPLE_INTERVAL_S", 0)
-    monkeypatch.setattr(probing, unanswered, Mock(side_effect=TimeoutError))
+    monkeypatch.setattr(probing, query, Mock(side_effect=error))
     monkeypatch.setattr(probing, "_probe_work", read := Mock(return_value=Reading(())))
     findings = run_checks(probing.probe_cluster([node.endpoints], 60, with_work=True))
     assert read.called == is_read
