@@ -60,7 +60,7 @@ def fetch_state(
 def find_source(client: LeaseClient, endpoints: list[str], timeout: float) -> Source:
     """Return the node that has led both before and after a new request was committed, or raise Unavailable."""
     for _ in range(LEADER_ATTEMPTS_MAX):
-        before = query_majority(endpoints, timeout)
+        before = query_majority(endpoints, timeout, 0)  # a node that is down should cost only one wait
         client.validate(1)  # a barrier: like every read, it goes through the log
         after = query_majority(endpoints, timeout)
         if not before.leader or (before.leader, before.ballot) != (after.leader, after.ballot):

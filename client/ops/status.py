@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
+from functools import partial
 
 import zmq
 
@@ -202,13 +203,13 @@ def query_status(endpoints: Sequence[str], timeout: float = 2.0, key: KeyFile = 
     return _survey(query_endpoints(endpoints, timeout, key), deadline, key)
 
 
-def query_majority(endpoints: Sequence[str], timeout: float) -> ClusterStatus:
-    """Like `query_status`, but once a majority has confirmed its leader, give the other nodes only `STRAGGLER_S`.
+def query_majority(endpoints: Sequence[str], timeout: float, straggler_s: float = STRAGGLER_S) -> ClusterStatus:
+    """Like `query_status`, but once a majority has confirmed its leader, give the other nodes only `straggler_s`.
 
     Do not use this for a diagnosis, because a late response may be the one that shows divergence or a second cluster.
     """
     deadline = time.monotonic() + timeout
-    return _survey(_query_each(endpoints, timeout, None, _wait_for_majority), deadline, None)
+    return _survey(_query_each(endpoints, timeout, None, partial(_wait_for_majority, straggler_s)), deadline, None)
 
 
 def _survey(first: ClusterStatus, deadline: float, key: KeyFile) -> ClusterStatus:
@@ -366,12 +367,12 @@ def _wait_for_all(queries: Sequence[_Query], timeout: float) -> float:
     return timeout
 
 
-def _wait_for_majority(queries: Sequence[_Query], timeout: float) -> float:
+def _wait_for_majority(straggler_s: float, queries: Sequence[_Query], timeout: float) -> float:
     start = time.monotonic()
     while (elapsed := time.monotonic() - start) < timeout and any(query.status is None for query in queries):
         responses = {query: query.status.response for query in queries if query.status and query.status.response}
         if has_confirmed_leader(list(responses.values())):
-            allowed = min(timeout, elapsed + STRAGGLER_S)
+            allowed = min(timeout, elapsed + straggler_s)
             _wait(queries, start + allowed)
             return round(allowed, 1)
         for query in responses:

@@ -87,7 +87,7 @@ def test_a_diagnosis_still_waits_for_every_node(script):
 
 @pytest.mark.parametrize("fault", mostly_slow(["follower", "leader", "name"]))
 def test_both_commands_name_a_member_that_is_down_and_do_without_it(run, tmp_path, monkeypatch, fault):
-    monkeypatch.setattr(querying, "STRAGGLER_S", 0.1)
+    monkeypatch.setattr(querying.query_majority, "__defaults__", (0.1,))
     monkeypatch.setattr("lessor.transport.resolver.resolve_host", lambda it: [] if "invalid" in it else [it])
     with Cluster(3) as cluster:
         leader = cluster.wait_for_leader()
