@@ -75,7 +75,7 @@ def test_only_tokens_and_ellipses_may_differ() -> None:
 
 @pytest.mark.slow
 def test_outage_examples_fail_skip_and_carry_on(names: dict[str, Any]) -> None:
-    fail, skip, carry_on = runnable(example("skipping the cleanup").page)
+    fail, skip, carry_on, _ = runnable(example("skipping the cleanup").page)
     with running_node() as stopped:
         lessor.configure(stopped.endpoints, request_timeout=0.2)
         lessor.default_client().ping(60)
