@@ -1,11 +1,12 @@
 """Runs recipes of the cookbook in three processes each, against a real server with a secret.
 
-Only the durations of a recipe are changed. `speed_up` divides them by `SPEED`.
+Only the durations of a recipe are changed. `speed_up` divides them by `SPEED`, except for `REQUEST_WAIT_S`.
 """
 
 import http.client
 import json
 import os
+import re
 import secrets
 import signal
 import subprocess
@@ -31,6 +32,8 @@ from .promises import Log, Promise
 
 SPEED = 20
 MINUTE_S = 60 / SPEED
+REQUEST_WAIT_S = 0.75
+"""Stands for a request's `timeout=2`. As in the manual, it is longer than the work, and shorter than the TTL."""
 WORKERS = 3
 POLL_S = 0.25
 HOST = "127.0.0.1"
@@ -147,6 +150,7 @@ class Site:
         for file_name, original in shown.items():
             text = original.replace(*recipe.edit) if recipe.edit else original
             assert not recipe.edit or text != original, "the mistake no longer fits the recipe"
+            text = re.sub(r"\btimeout=2\b", f"timeout={REQUEST_WAIT_S * SPEED:.0f}", text)
             files[file_name] = speed_up(text, SPEED)
         for file_name, text in files.items():
             (self._folder / file_name).parent.mkdir(parents=True, exist_ok=True)

@@ -31,7 +31,7 @@ class Run:
     ended: float
     done: bool
     guarded: bool
-    """False if the lock was lost, or if that is not known yet."""
+    """False if the call carried on without the lock, if the lock was lost, or if that is not known yet."""
 
 
 class Log:
@@ -40,6 +40,7 @@ class Log:
         self._ends = {note["run"]: note for note in self.of("ended")}
         self._answered = {note["call"]: note["at"] for note in self.of("returned", "failed", "killed") if note["call"]}
         self._losses = self.of("lost")
+        self._unlocked = {note["call"] for note in self.of("unlocked")}
         self._dues: defaultdict[tuple[int, str | None], list[float]] = defaultdict(list)
         for note in self.of("due"):
             self._dues[note["worker"], note["call"]].append(note["due"])
@@ -58,7 +59,7 @@ class Log:
             note["worker"] == worker and began - LOSS_REPORTED_WITHIN_S <= note["at"] <= last + LOSS_REPORTED_WITHIN_S
             for note in self._losses
         )
-        guarded = last < math.inf and not lost
+        guarded = last < math.inf and not lost and call not in self._unlocked
         return Run(start["run"], worker, call, start["key"], due, began, end["at"], end["done"], guarded)
 
 
@@ -98,6 +99,24 @@ def once_per_key(log: Log) -> None:
     for answer in log.of("returned"):
         results = [run.id for run in log.runs if run.done and run.key == answer["key"] and run.ended <= answer["at"]]
         require(results and answer["result"] in (None, *results), f"answered without the work's result: {answer}")
+
+
+def carries_on_after(timeout_s: float) -> Promise:
+    """A call that gets no lock in time works anyway, but no call works twice, and no worker succeeds twice for a key."""
+
+    def check(log: Log) -> None:
+        errors = {note["error"] for note in log.of("failed")}
+        require(errors <= {"WorkFailed", "LeaseLost"}, f"a call did not carry on: {errors}")
+        dues = {note["call"]: note["due"] for note in log.of("due")}
+        for note in log.of("unlocked"):
+            is_early = note["error"] == "AcquireTimeout" and note["at"] < dues[note["call"]] + timeout_s
+            require(not is_early, f"a call did not wait for the lock: {note}")
+        by_call = Counter(run.call for run in log.runs)
+        by_worker = Counter((run.worker, run.key) for run in log.runs if run.done)
+        for counts in (by_call, by_worker):
+            require(max(counts.values(), default=0) <= 1, f"the work was repeated: {counts.most_common(1)}")
+
+    return check
 
 
 def one_job_per_key(log: Log) -> None:

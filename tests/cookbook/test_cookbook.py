@@ -8,9 +8,10 @@ import pytest
 from ..docs.manual import PAGES, example
 from ..frameworks.recipe import COOKBOOK
 from ..support.waiting import until
-from .harness import MINUTE_S, POLL_S, Recipe, Site, go_through_failures, running
+from .harness import MINUTE_S, POLL_S, REQUEST_WAIT_S, Recipe, Site, go_through_failures, running
 from .promises import (
     BrokenPromise,
+    carries_on_after,
     debounced,
     limited,
     never_overlaps,
@@ -53,7 +54,7 @@ AREAS = {
         Recipe("A double submit in Flask", "flask", ONCE),
         Recipe("Handling an event once", "webhook", ONCE, page=WEBHOOK.page, files={"webhooks.py": WEBHOOKS_PY}),
         Recipe("An OAuth token refreshed once", "oauth", ONCE),
-        Recipe("A cache stampede", "stampede", ONCE),
+        Recipe("A cache stampede", "stampede", [*ONCE, carries_on_after(REQUEST_WAIT_S)]),
     ],
     "resources": [
         Recipe("One download for all workers", "download", ONCE),
@@ -67,12 +68,13 @@ AREAS = {
 RECIPES = {recipe.driver: recipe for area in AREAS.values() for recipe in area}
 
 MISTAKES = [
-    replace(RECIPES["flask"], edit=('with lessor.lock(("cart", cart_id), timeout=40):', "if True:")),
+    replace(RECIPES["flask"], edit=('with lessor.lock(("cart", cart_id), timeout=2):', "if True:")),
     replace(RECIPES["scheduler"], edit=('every="1m"', "timeout=40")),
     replace(RECIPES["oauth"], edit=("token = shop.load_token(account)  # another", "# another")),
     replace(RECIPES["webhook"], edit=('keep="3d"', "keep=0.1")),
+    replace(RECIPES["stampede"], edit=("timeout=2", "timeout=0")),
 ]
-"""No lock, no period, no second check, and a mark that expires too soon."""
+"""No lock, no period, no second check, a mark that expires too soon, and no wait."""
 
 
 def test_the_table_has_every_recipe() -> None:

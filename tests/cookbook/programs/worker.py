@@ -23,6 +23,10 @@ LEASE_LOST = 122
 NUMBER, PERIOD_S = int(os.environ["SHOP_WORKER"]), float(sys.argv[2])
 
 
+class Retry(Exception):
+    """The response tells the client to send its request again."""
+
+
 def celery():
     from jobs import refresh
 
@@ -160,7 +164,14 @@ def flask():
     app = Flask("shop")
     app.testing = True
     app.register_blueprint(carts)
-    return lambda key: app.test_client().post(f"/carts/{key}/checkout").json["order"]
+
+    def call(key):
+        response = app.test_client().post(f"/carts/{key}/checkout")
+        if response.status_code == 503 and int(response.headers["Retry-After"]) > 0:
+            raise Retry
+        return response.json["order"]
+
+    return call
 
 
 def webhook():
@@ -184,8 +195,15 @@ def oauth():
 
 
 def stampede():
+    import logging
+
     from pages import page
 
+    def note_warning(record):
+        shop.note("unlocked", error=type(record.args[0]).__name__)
+        return True
+
+    logging.getLogger().addFilter(note_warning)  # sees only the recipe's own warning, not those of other loggers
     return page
 
 
