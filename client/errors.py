@@ -4,8 +4,10 @@ Each has an `indefinite` attribute, which says whether the request may have take
 (P9).
 """
 
+import functools
+from collections.abc import Callable
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 from ..core.errors import BadRequest, LessorError
 from ..core.text import format_name
@@ -276,7 +278,7 @@ def failure_to_error(failed: Failed, *, outcome_unknown: bool = False, namespace
         text += "; create it once nobody holds or awaits it, and from then on acquire it without a limit"
     elif failed.code == results.NO_SUCH_SEMAPHORE:
         text += f" in the namespace {namespace!r}" if namespace else ""
-        text += "; create it first, or acquire it with a limit, as in units(name, limit=4)"
+        text += "; create it first, or acquire it with a limit, as in semaphore(name, 4) or units(name, limit=4)"
     elif failed.code == results.NOT_ALLOWED and not (failed.details or failed.message):  # the name is hidden
         text += (
             "; renewing or releasing a lease requires the right `hold` on its names, and breaking it `manage`; "
@@ -334,3 +336,22 @@ def to_error(result: object) -> LessorError:
     if isinstance(result, LessorError):
         return result
     return Unavailable(f"unexpected response from the service: {result!r:.80}", indefinite=True)
+
+
+_Init = TypeVar("_Init", bound=Callable[..., None])
+
+
+def recommend_call(call: str) -> Callable[[_Init], _Init]:
+    """Decorate an `__init__` that only lessor should call, so that its TypeError names the function to call instead."""
+
+    def decorate(initialize: _Init) -> _Init:
+        @functools.wraps(initialize)
+        def wrapper(self: object, /, *args: Any, **kwargs: Any) -> None:
+            try:
+                initialize(self, *args, **kwargs)
+            except TypeError:
+                raise TypeError(f"{type(self).__name__} is not meant to be created directly; call {call}") from None
+
+        return cast("_Init", wrapper)
+
+    return decorate

@@ -71,7 +71,7 @@ from ..core.wire.results import (
 from ..core.wire.validation import check_flag, check_operation, check_transaction_part
 from .clock import Anchor
 from .durations import Duration, to_milliseconds, ttl_to_milliseconds
-from .errors import ServiceBusy, check_result, expect
+from .errors import ServiceBusy, check_result, expect, recommend_call
 from .normalization import normalize
 from .resources import Name, to_path
 from .views import Description, LeaseView, build_description, select_overlapping, to_lease_view
@@ -103,7 +103,10 @@ class PreparedRequest(Generic[T]):
 
 @frozen
 class Semaphore:
-    """An explicitly created semaphore. `limit` is its total number of units, of which `units` are held."""
+    """The state of an explicitly created semaphore. To take its units, call `lessor.semaphore`.
+
+    `limit` is its total number of units, of which `units` are held.
+    """
 
     name: str
     path: tuple[str, ...]
@@ -112,6 +115,13 @@ class Semaphore:
     units: int
     waiting: int
     data: bytes
+
+    @recommend_call("lessor.semaphore(name, limit), or in asyncio, lessor.aio.semaphore(name, limit)")
+    def __init__(
+        self, name: str, path: tuple[str, ...], namespace: str, limit: int, units: int, waiting: int, data: bytes
+    ) -> None:
+        for field, item in zip(self.__match_args__, (name, path, namespace, limit, units, waiting, data), strict=True):
+            object.__setattr__(self, field, item)
 
 
 @frozen

@@ -33,6 +33,7 @@ HANDWRITTEN = {
     "preparation.py",
     "scope.py",
     "shard.py",
+    "shield.py",
     "spread_runner.py",
     "stopped_loop.py",
     "watch_io.py",
@@ -162,8 +163,7 @@ def strip_asyncio_only(source: str) -> str:
 
 
 def convert_code(code: str) -> str:
-    """Remove `async`, `await`, `Awaitable`, `Coroutine` and a shield around a simple call, and apply NAMES."""
-    code = re.sub(r"asyncio\.shield\((\w+\([^()]*\))\)", r"\1", code)
+    """Remove `async`, `await`, `Awaitable` and `Coroutine`, and apply NAMES."""
     code = code.replace("Coroutine[Any, Any, ", "Awaitable[")
     starts = line_starts(code)
     tokens = list(tokenize.generate_tokens(io.StringIO(code).readline))

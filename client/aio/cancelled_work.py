@@ -16,8 +16,8 @@ async def warn_if_cancelled(work: Awaitable[R], path: tuple[str, ...]) -> R:
     except asyncio.CancelledError:
         log.warning(
             "the work for %s was cancelled while it was running, so it is not marked as done, and a retry can repeat "
-            "it while its threads and requests still go on; if a caller that hangs up can cancel it, shield "
-            "the call of the decorated function with the helper in docs/reference/runtimes.md#cancellation",
+            "it while its threads and requests still go on; if a caller that hangs up can cancel it, pass "
+            "shield=True to once; see docs/reference/runtimes.md#cancellation",
             format_name(path),
         )
         raise

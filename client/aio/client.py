@@ -55,6 +55,7 @@ class Client(LeaseClient):
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
         cancel_on_loss: bool = False,  # asyncio only
+        shield: bool = False,  # asyncio only
     ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R]]]: ...
 
     @overload
@@ -72,6 +73,7 @@ class Client(LeaseClient):
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
         cancel_on_loss: bool = False,  # asyncio only
+        shield: bool = False,  # asyncio only
     ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | Skipped]]]: ...
 
     def once(
@@ -88,6 +90,7 @@ class Client(LeaseClient):
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
         cancel_on_loss: bool = False,  # asyncio only
+        shield: bool = False,  # asyncio only
     ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | Skipped]]]:
         """Decorate a function so that it succeeds once for each name.
 
@@ -105,6 +108,7 @@ class Client(LeaseClient):
             on_lost=on_lost,
             keeper=keeper,
             cancel_on_loss=cancel_on_loss,  # asyncio only
+            shield=shield,  # asyncio only
             client=self,
         )
 
@@ -172,12 +176,14 @@ class Client(LeaseClient):
         """
         await spread(name, shards, handler, capacity=capacity, ttl=ttl, settle=settle, until=until, client=self)
 
-    def semaphore(self, name: Name, limit: int | None = None, *, ttl: Duration | None = 30.0) -> Semaphore:
+    def semaphore(
+        self, name: Name, limit: int | None = None, *, timeout: Duration | None = None, ttl: Duration | None = 30.0
+    ) -> Semaphore:
         """Return a counting semaphore. See `lessor.recipes.Semaphore`.
 
-        To limit the concurrency of a block, prefer `lessor.aio.lock(lessor.units(name, 1, limit))`.
+        Prefer `lessor.aio.semaphore`, which needs no client and describes the arguments.
         """
-        return Semaphore(self, name, limit, ttl=ttl)
+        return Semaphore(self, name, limit, timeout=timeout, ttl=ttl)
 
     def reentrant_lock(
         self,
@@ -274,7 +280,7 @@ class Client(LeaseClient):
     ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | Skipped]]]:
         """Decorate a function so that it runs on only one host at a time.
 
-        Prefer `lessor.recipes.singleton`, which needs no client and describes the arguments.
+        Prefer `lessor.aio.singleton`, which needs no client and describes the arguments.
         """
         return singleton(
             name,

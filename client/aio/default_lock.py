@@ -97,34 +97,25 @@ def lock(
 ) -> Lock | Callable[[F], F]:
     """Return a lock for use in `async with` or as a decorator. It connects when it is first acquired.
 
-    The lock uses the default client, which `lessor.configure` or the environment configures.
-
-    The lock is released when the block ends, even if a database transaction around it has not been committed yet. To
-    protect a transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
-
-    This decorator, `once`, `singleton` and `rate_limit` guard a function, a method, a `partial` or a callable object,
-    but not a class or a property. The result of `sync_to_async` and an asynchronous `as_view()` count as coroutine
-    functions. In an asynchronous Django view, use `method_decorator` on `get` or `post`, not on `dispatch`.
-
-    Only `rate_limit` can decorate a generator or a `@contextmanager`, whose body runs after the call has returned. If
-    another decorator hides that a function is asynchronous or a generator, the error comes only when you call it. That
-    call has used up its permit or its job's period.
-
-    A signal handler may use the client, and may raise an exception, as Ctrl-C does. To be sure that this releases the
-    lock, create the lock in the `async with` statement itself. If you call `acquire()` and then enter a `try` block,
-    the exception can arrive between the two, and the lock stays held. Exiting a lock by hand without having entered it
-    by hand raises LockMisused.
-
-    In asyncio, install handlers with `loop.add_signal_handler`. One that was installed with `signal.signal` can raise
-    its exception inside the client's own code, which may close the client and end its leases.
+    >>> async def example(client):
+    ...     async with lessor.aio.lock("report", timeout=60) as lease:
+    ...         print(lease.held)
+    ...     @lessor.aio.lock(lambda user_id: ("users", user_id), timeout=2)  # one lock for each user
+    ...     async def charge(user_id, amount):
+    ...         return f"charged {amount}"
+    ...     print(await charge(42, 100))
+    >>> run(example)
+    True
+    charged 100
 
     Args:
         name: a name, a path such as `("users", 42)`, or `lessor.units(...)` to limit concurrency. `"users/42"` is a
             name, not that path. In a decorator, it may be a function of some or all of the decorated one's arguments.
         ttl: how long the lock outlives a holder that has died. redis-py calls this `timeout`. The lock is only sure to
             survive a pause or an outage that is shorter than two thirds of the TTL.
-        timeout: how long to wait for the lock. None waits forever, and 0 does not wait. Leave it at None if you hand
-            the lock to a library that ignores the result of `acquire()`, as Dask does.
+        timeout: how long to wait for the lock. None waits forever, and 0 does not wait. A web request should wait for
+            only a few seconds. Leave it at None if you hand the lock to a library that ignores the result of
+            `acquire()`, as Dask does.
         data: stored with the lease and visible to other clients.
         max_hold: the maximum total time to hold the lock.
         progress_timeout: renew the lock only as long as `lease.progress()` is called at least this often. A decorated
@@ -142,16 +133,29 @@ def lock(
         LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
 
-    >>> async def example(client):
-    ...     async with lessor.aio.lock("report", timeout=60) as lease:
-    ...         print(lease.held)
-    ...     @lessor.aio.lock(lambda user_id: ("users", user_id))  # one lock for each user
-    ...     async def charge(user_id, amount):
-    ...         return f"charged {amount}"
-    ...     print(await asyncio.shield(charge(42, 100)))  # docs/reference/runtimes.md#cancellation
-    >>> run(example)
-    True
-    charged 100
+    The lock uses the default client, which `lessor.configure` or the environment configures.
+
+    The lock is released when the block ends, even if a database transaction around it has not been committed yet. To
+    protect a transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
+
+    In asyncio, a cancelled task frees its lock, while the threads and requests that it has started go on. To let such
+    work finish under the lock, see docs/reference/runtimes.md#cancellation.
+
+    This decorator, `once`, `singleton` and `rate_limit` guard a function, a method, a `partial` or a callable object,
+    but not a class or a property. The result of `sync_to_async` and an asynchronous `as_view()` count as coroutine
+    functions. In an asynchronous Django view, use `method_decorator` on `get` or `post`, not on `dispatch`.
+
+    Only `rate_limit` can decorate a generator or a `@contextmanager`, whose body runs after the call has returned. If
+    another decorator hides that a function is asynchronous or a generator, the error comes only when you call it. That
+    call has used up its permit or its job's period.
+
+    In asyncio, install signal handlers with `loop.add_signal_handler`. One that was installed with `signal.signal` can
+    raise its exception inside the client's own code, which may close the client and end its leases.
+
+    A signal handler may use the client, and may raise an exception, as Ctrl-C does. To be sure that this releases the
+    lock, create the lock in the `async with` statement itself. If you call `acquire()` and then enter a `try` block,
+    the exception can arrive between the two, and the lock stays held. Exiting a lock by hand without having entered it
+    by hand raises LockMisused.
     """
     check_flag("cancel_on_loss", cancel_on_loss)  # asyncio only
     client = ClientRef(LeaseClient)
@@ -199,19 +203,19 @@ def try_lock(
 ) -> AbstractAsyncContextManager[Lease | None, None]:
     """Try to take a lock for one `async with` block, which gets the lease, or None if the lock is taken.
 
-    The block runs either way, so it must test the lease. The arguments are those of `lessor.aio.lock`, except that it
-    does not wait by default. To skip a whole function, use `lessor.recipes.aio.singleton`.
+    >>> async def example(client):
+    ...     async with lessor.aio.try_lock("import") as lease:
+    ...         print("importing" if lease else "someone else is importing")
+    >>> run(example)
+    importing
 
     Raises:
         Unavailable, AcquireTimeout: on entry, if the service did not respond. An outage never yields None.
         LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
 
-    >>> async def example(client):
-    ...     async with lessor.aio.try_lock("import") as lease:
-    ...         print("importing" if lease else "someone else is importing")
-    >>> run(example)
-    importing
+    The block runs either way, so it must test the lease. The arguments are those of `lessor.aio.lock`, except that it
+    does not wait by default. To skip a whole function, use `lessor.aio.singleton`.
     """
     reject_name_function(name)
     return TryLock(

@@ -39,13 +39,11 @@ def lock_any(
 ) -> Lock:
     """Return a lock that holds any `count` of the names, and waits until that many are free.
 
-    `lease.resources` says which they are, and `lease.name` and `lease.path` give the first. A path's segments are
-    always strings. The other arguments are those of `lessor.aio.lock`, and `client` replaces the default client.
-    `locked()` says whether fewer than `count` names are without a holder.
-
-    The names are granted in one step. Waiters are served in order, together with plain locks on the same names. The
-    exceptions are a pool of over 1,024 names or 64 KiB, and nodes of release 0.8.0: waiters then poll, in no order,
-    and `count` must be 1.
+    >>> async def example(client):
+    ...     async with lessor.aio.lock_any([("gpu", 0), ("gpu", 1)], count=2) as lease:
+    ...         print([resource.path for resource in lease.resources])
+    >>> run(example)
+    [('gpu', '0'), ('gpu', '1')]
 
     Raises:
         AcquireTimeout: on entry, if too few names were free in time.
@@ -54,11 +52,13 @@ def lock_any(
         LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
 
-    >>> async def example(client):
-    ...     async with lessor.aio.lock_any([("gpu", 0), ("gpu", 1)], count=2) as lease:
-    ...         print([resource.path for resource in lease.resources])
-    >>> run(example)
-    [('gpu', '0'), ('gpu', '1')]
+    `lease.resources` says which they are, and `lease.name` and `lease.path` give the first. A path's segments are
+    always strings. The other arguments are those of `lessor.aio.lock`, and `client` replaces the default client.
+    `locked()` says whether fewer than `count` names are without a holder.
+
+    The names are granted in one step. Waiters are served in order, together with plain locks on the same names. The
+    exceptions are a pool of over 1,024 names or 64 KiB, and nodes of release 0.8.0: waiters then poll, in no order,
+    and `count` must be 1.
     """
     check_flag("cancel_on_loss", cancel_on_loss)  # asyncio only
     pool = parse_pool(names)

@@ -33,6 +33,7 @@ from .cancelled_work import warn_if_cancelled  # asyncio only
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
 from .lock import Lock
+from .shield import run_shielded  # asyncio only
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -56,6 +57,7 @@ def once(
     on_lost: OnLost | None = None,
     keeper: Literal["process"] | None = None,
     cancel_on_loss: bool = False,  # asyncio only
+    shield: bool = False,  # asyncio only
     client: LeaseClient | None = None,
 ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R]]]: ...
 
@@ -74,6 +76,7 @@ def once(
     on_lost: OnLost | None = None,
     keeper: Literal["process"] | None = None,
     cancel_on_loss: bool = False,  # asyncio only
+    shield: bool = False,  # asyncio only
     client: LeaseClient | None = None,
 ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | Skipped]]]: ...
 
@@ -91,17 +94,67 @@ def once(
     on_lost: OnLost | None = None,
     keeper: Literal["process"] | None = None,
     cancel_on_loss: bool = False,  # asyncio only
+    shield: bool = False,  # asyncio only
     client: LeaseClient | None = None,
 ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | Skipped]]]:
     """Decorate a function so that it succeeds once for each name. Later calls return `lessor.SKIPPED`, or its result.
+
+    >>> async def example(client):
+    ...     @lessor.aio.once(
+    ...         lambda event_id: ("webhook", event_id),
+    ...         keep="3d",
+    ...         timeout=2,
+    ...         shield=True,  # asyncio only
+    ...     )
+    ...     async def handle(event_id):
+    ...         return "handled"
+    ...     print([await handle(event_id) for event_id in (1, 1, 2)])
+    >>> run(example)
+    ['handled', SKIPPED, 'handled']
+
+    Args:
+        name: a name, a path, or a function that computes one from some or all of the decorated function's arguments.
+        keep: how long to remember a success, at most 366 days.
+        timeout: how long to wait for a call that is still running. None waits forever. A web request should wait for
+            only a few seconds.
+        replay: whether a duplicate returns the first call's result. That must be bytes, or a value that survives JSON
+            unchanged, of at most 64,000 bytes. Otherwise the first call warns, and its work still counts as done.
+        fingerprint: a function of the arguments, like the name. A duplicate must have the same value. Only a hash is
+            stored.
+        ttl: how long the lock outlives a caller that has died.
+        data: stored with the lease, but not with the mark.
+        max_hold: see `lessor.aio.lock`.
+        on_lost: see `lessor.aio.lock`.
+        keeper: see `Client.acquire`.
+        client: the client to use instead of the default one.
+
+    Raises:
+        AcquireTimeout: another call is still running, and may yet fail. Retry later.
+        FingerprintDiffers: a call with another fingerprint has succeeded. The function has not run.
+        ResultNotStored: the work is done, but there is no result to replay. The function has not run again.
+        LeaseLost: the function has succeeded, but lost its lock, so a duplicate may have run too. The client still
+            tries to set the mark.
+        Unavailable, ServiceBusy, ClusterTooOld: the function has not run.
+        LockMisused: a Django transaction is open. The function has not run.
+        BadRequest: an argument is invalid, or the function returned an exception or unfinished work, such as a future.
+
+    Warns:
+        RuntimeWarning: a transaction that the function has locked is still open. Or, with `replay`, the result cannot
+            be stored, or it comes from a different function.
 
     The function runs under a lock, which becomes a mark when it returns, even with an error response.
     A concurrent duplicate waits, and runs the function only if the first call raises or dies. A crash just after the
     work, before the mark is set, therefore repeats the work.
 
     In asyncio, a call that is cancelled frees its lock and leaves no mark, so a retry repeats the work. If the function
-    had started, the client logs a warning. A web server may cancel a view whose caller hangs up, so shield the call
-    there. docs/reference/runtimes.md#cancellation has a helper that also keeps the request open until the work ends.
+    had started, the client logs a warning. A web server may cancel a view whose caller hangs up, so pass `shield=True`
+    there. A call that is waiting for the lock still ends at once. But once the function has started, it finishes and
+    its success is recorded before the cancellation follows. If it fails instead, its exception is logged. A second
+    cancellation ends the caller's wait, while the work still finishes, so put timeouts inside the function.
+
+    In asyncio, the shield has a price, because the function then runs in a task of its own. It waits for a lock that
+    its caller holds, instead of raising LockMisused. It outlives the loss of its caller's lease, and it cannot set its
+    caller's context variables. The loss of its own lease has the same effect as without a shield.
 
     A database transaction must begin and end inside the function, or a rollback could undo work that is marked as
     done. lessor's Django app checks that.
@@ -133,46 +186,9 @@ def once(
       it often changes with each deploy. Under `python -m`, the module's full name counts.
 
     A script that also runs under another file name, such as through a symbolic link, warns about its own results.
-
-    Args:
-        name: a name, a path, or a function that computes one from some or all of the decorated function's arguments.
-        keep: how long to remember a success, at most 366 days.
-        timeout: how long to wait for a call that is still running. None waits forever.
-        replay: whether a duplicate returns the first call's result. That must be bytes, or a value that survives JSON
-            unchanged, of at most 64,000 bytes. Otherwise the first call warns, and its work still counts as done.
-        fingerprint: a function of the arguments, like the name. A duplicate must have the same value. Only a hash is
-            stored.
-        ttl: how long the lock outlives a caller that has died.
-        data: stored with the lease, but not with the mark.
-        max_hold: see `lessor.aio.lock`.
-        on_lost: see `lessor.aio.lock`.
-        keeper: see `Client.acquire`.
-        client: the client to use instead of the default one.
-
-    Raises:
-        AcquireTimeout: another call is still running, and may yet fail. Retry later.
-        FingerprintDiffers: a call with another fingerprint has succeeded. The function has not run.
-        ResultNotStored: the work is done, but there is no result to replay. The function has not run again.
-        LeaseLost: the function has succeeded, but lost its lock, so a duplicate may have run too. The client still
-            tries to set the mark.
-        Unavailable, ServiceBusy, ClusterTooOld: the function has not run.
-        LockMisused: a Django transaction is open. The function has not run.
-        BadRequest: an argument is invalid, or the function returned an exception or unfinished work, such as a future.
-
-    Warns:
-        RuntimeWarning: a transaction that the function has locked is still open. Or, with `replay`, the result cannot
-            be stored, or it comes from a different function.
-
-    >>> async def example(client):
-    ...     @lessor.aio.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=40)
-    ...     async def handle(event_id):
-    ...         return "handled"
-    ...     # A view needs more than a bare shield; see docs/reference/runtimes.md#cancellation.
-    ...     print([await asyncio.shield(handle(event_id)) for event_id in (1, 1, 2)])
-    >>> run(example)
-    ['handled', SKIPPED, 'handled']
     """
     check_flag("cancel_on_loss", cancel_on_loss)  # asyncio only
+    check_flag("shield", shield)  # asyncio only
     check_flag("replay", replay)
     if fingerprint is not None and not callable(fingerprint):
         raise BadRequest("fingerprint must be a function of the arguments, such as `lambda amount: amount`")
@@ -189,11 +205,14 @@ def once(
         options,
         mark_to_milliseconds(keep, "keep"),
         cancel_on_loss=cancel_on_loss,  # asyncio only
+        shield=shield,  # asyncio only
     )
 
 
 class _Once:
     """The arguments of `once`, which can be pickled along with the decorated function."""
+
+    _shield = False  # for a pickle of an earlier release  # asyncio only
 
     def __init__(
         self,
@@ -203,12 +222,14 @@ class _Once:
         keep_ms: int,
         *,  # asyncio only
         cancel_on_loss: bool,  # asyncio only
+        shield: bool,  # asyncio only
     ) -> None:
         self._client = client
         self._compute_name = compute_name
         self._options = options
         self._keep_ms = keep_ms
         self._cancel_on_loss = cancel_on_loss  # asyncio only
+        self._shield = shield  # asyncio only
 
     def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Coroutine[Any, Any, R | Skipped]]:
         name = [self._options.resources[0].path] if self._compute_name is None else self._compute_name
@@ -247,6 +268,14 @@ class _Once:
         if check_no_transaction is not None:
             await check_no_transaction()
         completion = completion or Completion(options.keep_ms)
+        if self._shield:  # asyncio only
+            run_locked = functools.partial(self._run_locked, options, completion)
+            return await run_shielded(run_locked, work, options.resources[0].path)
+        return await self._run_locked(options, completion, work)
+
+    async def _run_locked(
+        self, options: OnceOptions[Lease], completion: Completion, work: Callable[[], Awaitable[R]]
+    ) -> R:
         with TransactionWatch():
             lock = Lock(
                 self._client,

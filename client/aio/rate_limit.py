@@ -16,7 +16,7 @@ from ...core.limits import COMBINED_LIMITS_MAX
 from ...core.wire.commands import FOREVER
 from ...core.wire.resources import Resource
 from ..durations import Duration, mark_to_milliseconds
-from ..errors import BadRequest, LockMisused
+from ..errors import BadRequest, LockMisused, recommend_call
 from ..resources import Name, to_exact_resource, to_resource_template, units
 from ..shared import functions
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options
@@ -45,6 +45,34 @@ def rate_limit(
 ) -> RateLimit:
     """Let at most `limit` blocks or calls start in any period of length `per`. Use it in `async with` or to decorate.
 
+    >>> async def example(client):
+    ...     async with lessor.aio.rate_limit("geocoder", 10, per="63s"):
+    ...         print("calling the API")
+    >>> run(example)
+    calling the API
+
+    Args:
+        name: a name or a path. In a decorator, it may be a function of some or all of the decorated one's arguments.
+            Each limit needs its own name. Limits on different names are independent, even if one is below the other.
+        limit: the number of units in a window. It is not stored, so a deploy may change it.
+        per: the length of the window, from 0.1 seconds to 366 days. Make it a little longer than a provider's window,
+            because a call can be delayed after it has got its permit.
+        cost: how many units each block or call uses. In a decorator, it may be a function like `name`, whose result
+            counts as at least 1.
+        timeout: how long to wait for a permit, at most a day. None waits forever, and 0 does not wait. A web request
+            should wait for a few seconds at most.
+        client: the client to use instead of the default one.
+
+    Raises:
+        AcquireTimeout: on entry, if there was no permit in time. `retry_after` is the number of seconds until there is
+            room. It is None only if `indefinite` is set, which means an outage instead of a refusal.
+        Unavailable, ServiceBusy, ClusterTooOld: on entry. The block does not run.
+        BadRequest: an argument is invalid, or `cost` is above `limit`.
+
+    Warns:
+        RuntimeWarning: the result is dropped without having been used, so nothing was limited; or the client uses
+            one name with two values of `per`.
+
     Waiters are served in order. A permit counts from when it is given, however long the block takes, and even if the
     block raises. The result can be reused, and shared by threads and tasks. A block yields its `Permit`.
 
@@ -63,33 +91,6 @@ def rate_limit(
 
     Directly above a generator function, the decorator takes one permit when the first item is requested. A streamed
     response has sent its status by then, so to answer with 429, limit the view instead.
-
-    Args:
-        name: a name or a path. In a decorator, it may be a function of some or all of the decorated one's arguments.
-            Each limit needs its own name. Limits on different names are independent, even if one is below the other.
-        limit: the number of units in a window. It is not stored, so a deploy may change it.
-        per: the length of the window, from 0.1 seconds to 366 days. Make it a little longer than a provider's window,
-            because a call can be delayed after it has got its permit.
-        cost: how many units each block or call uses. In a decorator, it may be a function like `name`, whose result
-            counts as at least 1.
-        timeout: how long to wait for a permit, at most a day. None waits forever, and 0 does not wait.
-        client: the client to use instead of the default one.
-
-    Raises:
-        AcquireTimeout: on entry, if there was no permit in time. `retry_after` is the number of seconds until there is
-            room. It is None only if `indefinite` is set, which means an outage instead of a refusal.
-        Unavailable, ServiceBusy, ClusterTooOld: on entry. The block does not run.
-        BadRequest: an argument is invalid, or `cost` is above `limit`.
-
-    Warns:
-        RuntimeWarning: the result is dropped without having been used, so nothing was limited; or the client uses
-            one name with two values of `per`.
-
-    >>> async def example(client):
-    ...     async with lessor.aio.rate_limit("geocoder", 10, per="63s"):
-    ...         print("calling the API")
-    >>> run(example)
-    calling the API
     """
     limit = check_count("limit", limit)
     resource = units(to_resource_template(name).path, 1 if callable(cost) else _check_cost(cost, limit), limit)
@@ -219,6 +220,7 @@ class RateLimit(_Limiter):
 
     _compute_cost: Callable[..., int] | None = None  # for a limit that 0.8.0 has pickled
 
+    @recommend_call("lessor.aio.rate_limit(name, limit, per=...)")
     def __init__(
         self,
         client: ClientRef[LeaseClient],
@@ -227,6 +229,8 @@ class RateLimit(_Limiter):
         per_ms: int,
         compute_cost: Callable[..., int] | None = None,
     ) -> None:
+        if not isinstance(options, AcquireOptions):
+            raise TypeError
         super().__init__()
         self._client = client
         self._compute_name = compute_name

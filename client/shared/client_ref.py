@@ -17,6 +17,7 @@ from .settings import (
     current_settings,
     resolve,
     warn_about_variables,
+    warn_if_directory_overrides_variable,
 )
 from .task_leases import default_protocols
 
@@ -97,10 +98,12 @@ class ClientRef(Generic[C_co]):
             if settings.endpoints is None:
                 warn_about_variables()
                 raise BadRequest(
-                    f"no endpoints: set {ENDPOINTS_VARIABLE} or call lessor.configure(), {ENDPOINTS_HINT}. A worker "
+                    f"no endpoints: set {ENDPOINTS_VARIABLE}, {ENDPOINTS_HINT}, or call lessor.configure(). A worker "
                     "process that is not forked, as under joblib, does not inherit its parent's configure(), so set "
                     "the variable before it starts, or call configure() in the worker too"
                 )
+            if not self._explicit:
+                warn_if_directory_overrides_variable(settings.endpoints)
             if self._sender_settings is not None:
                 _received_settings.add(settings)
             drop_outdated_clients()

@@ -36,6 +36,9 @@ def configure(
     `namespace` and `key` default to LESSOR_ENDPOINTS, its URL or LESSOR_NAMESPACE, and LESSOR_KEY. A `singleton`
     without a client also uses these settings, but not LESSOR_NAMESPACE.
 
+    These arguments win over the environment. If `endpoints` is a `local:` directory while LESSOR_ENDPOINTS names
+    something else, the default client logs a warning, because each host would have its own locks.
+
     A later call applies to the locks that are acquired after it. Without `endpoints`, it keeps the earlier endpoints,
     and the namespace and key unless it has its own. It replaces everything else.
 

@@ -14,14 +14,16 @@ from ...core.errors import BadRequest
 from ...core.value import frozen
 from ...core.variables import describe_unknown, find_unknown
 from ...core.wire.commands import DEFAULT_NAMESPACE
-from ...transport.local.endpoint import find_directory, pin_directory
+from ...transport.local.endpoint import PREFIX, find_directory, pin_directory
 from ...transport.security.keys import is_key_text
 from ..warnings import is_first_warning
 
 ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
 """The environment variable that names the nodes and, in a URL, the namespace."""
 
-ENDPOINTS_HINT: Final = "for example with lessor://127.0.0.1:7411/shop, where `lessor serve --dev` listens"
+ENDPOINTS_HINT: Final = (
+    "for example to local:/tmp/locks for a directory on this host, or to lessor://HOST:7411/shop for a server"
+)
 
 NAMESPACE_VARIABLE: Final = "LESSOR_NAMESPACE"
 """The environment variable that selects the namespace of the CLI and of the default client, unless a URL does."""
@@ -105,6 +107,25 @@ def find_endpoints(given: str | None, default: str = "") -> tuple[str | None, st
         return split_url(given, warn_about_url)
     endpoints, namespace = _split_variable(os.environ.get(ENDPOINTS_VARIABLE, default))
     return endpoints or None, namespace
+
+
+def warn_if_directory_overrides_variable(endpoints: str) -> None:
+    """Warn if the default client uses a configured directory, although the variable names other endpoints.
+
+    That is typically a line from development which has reached production, where each host then has its own locks.
+    """
+    variable = os.environ.get(ENDPOINTS_VARIABLE, "").strip()
+    if not variable or not find_directory([endpoints]):
+        return
+    with suppress(BadRequest):
+        if variable.startswith(PREFIX) and _split_variable(os.environ[ENDPOINTS_VARIABLE])[0] == endpoints:
+            return
+    if is_first_warning("overridden_endpoints", endpoints):
+        log.warning(  # without the variable's value, into which a secret may have been pasted
+            "%s selects %s, so %s is ignored, and these locks do not exclude those of processes that follow it; "
+            "remove the directory from the program, and set it in that variable where it is needed",
+            *(_CONFIGURED, endpoints, ENDPOINTS_VARIABLE),
+        )
 
 
 def find_url_namespace(endpoints: str | None) -> str | None:

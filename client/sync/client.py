@@ -167,12 +167,14 @@ class Client(LeaseClient):
         """
         spread(name, shards, handler, capacity=capacity, ttl=ttl, settle=settle, until=until, client=self)
 
-    def semaphore(self, name: Name, limit: int | None = None, *, ttl: Duration | None = 30.0) -> Semaphore:
+    def semaphore(
+        self, name: Name, limit: int | None = None, *, timeout: Duration | None = None, ttl: Duration | None = 30.0
+    ) -> Semaphore:
         """Return a counting semaphore. See `lessor.recipes.Semaphore`.
 
-        To limit the concurrency of a block, prefer `lessor.lock(lessor.units(name, 1, limit))`.
+        Prefer `lessor.semaphore`, which needs no client and describes the arguments.
         """
-        return Semaphore(self, name, limit, ttl=ttl)
+        return Semaphore(self, name, limit, timeout=timeout, ttl=ttl)
 
     def reentrant_lock(
         self,
@@ -269,7 +271,7 @@ class Client(LeaseClient):
     ) -> Callable[[Callable[P, R]], Callable[P, R | Skipped]]:
         """Decorate a function so that it runs on only one host at a time.
 
-        Prefer `lessor.recipes.singleton`, which needs no client and describes the arguments.
+        Prefer `lessor.singleton`, which needs no client and describes the arguments.
         """
         return singleton(
             name,

@@ -94,31 +94,23 @@ def lock(
 ) -> Lock | Callable[[F], F]:
     """Return a lock for use in `with` or as a decorator. It connects when it is first acquired.
 
-    The lock uses the default client, which `lessor.configure` or the environment configures.
-
-    The lock is released when the block ends, even if a database transaction around it has not been committed yet. To
-    protect a transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
-
-    This decorator, `once`, `singleton` and `rate_limit` guard a function, a method, a `partial` or a callable object,
-    but not a class or a property. The result of `sync_to_async` and an asynchronous `as_view()` count as coroutine
-    functions. In an asynchronous Django view, use `method_decorator` on `get` or `post`, not on `dispatch`.
-
-    Only `rate_limit` can decorate a generator or a `@contextmanager`, whose body runs after the call has returned. If
-    another decorator hides that a function is asynchronous or a generator, the error comes only when you call it. That
-    call has used up its permit or its job's period.
-
-    A signal handler may use the client, and may raise an exception, as Ctrl-C does. To be sure that this releases the
-    lock, create the lock in the `with` statement itself. If you call `acquire()` and then enter a `try` block,
-    the exception can arrive between the two, and the lock stays held. Exiting a lock by hand without having entered it
-    by hand raises LockMisused.
+    >>> with lessor.lock("report", timeout=60) as lease:
+    ...     print(lease.held)
+    True
+    >>> @lessor.lock(lambda user_id: ("users", user_id), timeout=2)  # one lock for each user
+    ... def charge(user_id, amount):
+    ...     return f"charged {amount}"
+    >>> print(charge(42, 100))
+    charged 100
 
     Args:
         name: a name, a path such as `("users", 42)`, or `lessor.units(...)` to limit concurrency. `"users/42"` is a
             name, not that path. In a decorator, it may be a function of some or all of the decorated one's arguments.
         ttl: how long the lock outlives a holder that has died. redis-py calls this `timeout`. The lock is only sure to
             survive a pause or an outage that is shorter than two thirds of the TTL.
-        timeout: how long to wait for the lock. None waits forever, and 0 does not wait. Leave it at None if you hand
-            the lock to a library that ignores the result of `acquire()`, as Dask does.
+        timeout: how long to wait for the lock. None waits forever, and 0 does not wait. A web request should wait for
+            only a few seconds. Leave it at None if you hand the lock to a library that ignores the result of
+            `acquire()`, as Dask does.
         data: stored with the lease and visible to other clients.
         max_hold: the maximum total time to hold the lock.
         progress_timeout: renew the lock only as long as `lease.progress()` is called at least this often. A decorated
@@ -136,14 +128,23 @@ def lock(
         LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
 
-    >>> with lessor.lock("report", timeout=60) as lease:
-    ...     print(lease.held)
-    True
-    >>> @lessor.lock(lambda user_id: ("users", user_id))  # one lock for each user
-    ... def charge(user_id, amount):
-    ...     return f"charged {amount}"
-    >>> print(charge(42, 100))  # docs/reference/runtimes.md#cancellation
-    charged 100
+    The lock uses the default client, which `lessor.configure` or the environment configures.
+
+    The lock is released when the block ends, even if a database transaction around it has not been committed yet. To
+    protect a transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
+
+    This decorator, `once`, `singleton` and `rate_limit` guard a function, a method, a `partial` or a callable object,
+    but not a class or a property. The result of `sync_to_async` and an asynchronous `as_view()` count as coroutine
+    functions. In an asynchronous Django view, use `method_decorator` on `get` or `post`, not on `dispatch`.
+
+    Only `rate_limit` can decorate a generator or a `@contextmanager`, whose body runs after the call has returned. If
+    another decorator hides that a function is asynchronous or a generator, the error comes only when you call it. That
+    call has used up its permit or its job's period.
+
+    A signal handler may use the client, and may raise an exception, as Ctrl-C does. To be sure that this releases the
+    lock, create the lock in the `with` statement itself. If you call `acquire()` and then enter a `try` block,
+    the exception can arrive between the two, and the lock stays held. Exiting a lock by hand without having entered it
+    by hand raises LockMisused.
     """
     client = ClientRef(LeaseClient)
 
@@ -185,17 +186,17 @@ def try_lock(
 ) -> AbstractContextManager[Lease | None, None]:
     """Try to take a lock for one `with` block, which gets the lease, or None if the lock is taken.
 
-    The block runs either way, so it must test the lease. The arguments are those of `lessor.lock`, except that it
-    does not wait by default. To skip a whole function, use `lessor.recipes.singleton`.
+    >>> with lessor.try_lock("import") as lease:
+    ...     print("importing" if lease else "someone else is importing")
+    importing
 
     Raises:
         Unavailable, AcquireTimeout: on entry, if the service did not respond. An outage never yields None.
         LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
 
-    >>> with lessor.try_lock("import") as lease:
-    ...     print("importing" if lease else "someone else is importing")
-    importing
+    The block runs either way, so it must test the lease. The arguments are those of `lessor.lock`, except that it
+    does not wait by default. To skip a whole function, use `lessor.singleton`.
     """
     reject_name_function(name)
     return TryLock(

@@ -38,13 +38,9 @@ def lock_any(
 ) -> Lock:
     """Return a lock that holds any `count` of the names, and waits until that many are free.
 
-    `lease.resources` says which they are, and `lease.name` and `lease.path` give the first. A path's segments are
-    always strings. The other arguments are those of `lessor.lock`, and `client` replaces the default client.
-    `locked()` says whether fewer than `count` names are without a holder.
-
-    The names are granted in one step. Waiters are served in order, together with plain locks on the same names. The
-    exceptions are a pool of over 1,024 names or 64 KiB, and nodes of release 0.8.0: waiters then poll, in no order,
-    and `count` must be 1.
+    >>> with lessor.lock_any([("gpu", 0), ("gpu", 1)], count=2) as lease:
+    ...     print([resource.path for resource in lease.resources])
+    [('gpu', '0'), ('gpu', '1')]
 
     Raises:
         AcquireTimeout: on entry, if too few names were free in time.
@@ -53,9 +49,13 @@ def lock_any(
         LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
 
-    >>> with lessor.lock_any([("gpu", 0), ("gpu", 1)], count=2) as lease:
-    ...     print([resource.path for resource in lease.resources])
-    [('gpu', '0'), ('gpu', '1')]
+    `lease.resources` says which they are, and `lease.name` and `lease.path` give the first. A path's segments are
+    always strings. The other arguments are those of `lessor.lock`, and `client` replaces the default client.
+    `locked()` says whether fewer than `count` names are without a holder.
+
+    The names are granted in one step. Waiters are served in order, together with plain locks on the same names. The
+    exceptions are a pool of over 1,024 names or 64 KiB, and nodes of release 0.8.0: waiters then poll, in no order,
+    and `count` must be 1.
     """
     pool = parse_pool(names)
     if () in pool.members:

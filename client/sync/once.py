@@ -92,6 +92,46 @@ def once(
 ) -> Callable[[Callable[P, R]], Callable[P, R | Skipped]]:
     """Decorate a function so that it succeeds once for each name. Later calls return `lessor.SKIPPED`, or its result.
 
+    >>> @lessor.once(
+    ...     lambda event_id: ("webhook", event_id),
+    ...     keep="3d",
+    ...     timeout=2,
+    ... )
+    ... def handle(event_id):
+    ...     return "handled"
+    >>> print([handle(event_id) for event_id in (1, 1, 2)])
+    ['handled', SKIPPED, 'handled']
+
+    Args:
+        name: a name, a path, or a function that computes one from some or all of the decorated function's arguments.
+        keep: how long to remember a success, at most 366 days.
+        timeout: how long to wait for a call that is still running. None waits forever. A web request should wait for
+            only a few seconds.
+        replay: whether a duplicate returns the first call's result. That must be bytes, or a value that survives JSON
+            unchanged, of at most 64,000 bytes. Otherwise the first call warns, and its work still counts as done.
+        fingerprint: a function of the arguments, like the name. A duplicate must have the same value. Only a hash is
+            stored.
+        ttl: how long the lock outlives a caller that has died.
+        data: stored with the lease, but not with the mark.
+        max_hold: see `lessor.lock`.
+        on_lost: see `lessor.lock`.
+        keeper: see `Client.acquire`.
+        client: the client to use instead of the default one.
+
+    Raises:
+        AcquireTimeout: another call is still running, and may yet fail. Retry later.
+        FingerprintDiffers: a call with another fingerprint has succeeded. The function has not run.
+        ResultNotStored: the work is done, but there is no result to replay. The function has not run again.
+        LeaseLost: the function has succeeded, but lost its lock, so a duplicate may have run too. The client still
+            tries to set the mark.
+        Unavailable, ServiceBusy, ClusterTooOld: the function has not run.
+        LockMisused: a Django transaction is open. The function has not run.
+        BadRequest: an argument is invalid, or the function returned an exception or unfinished work, such as a future.
+
+    Warns:
+        RuntimeWarning: a transaction that the function has locked is still open. Or, with `replay`, the result cannot
+            be stored, or it comes from a different function.
+
     The function runs under a lock, which becomes a mark when it returns, even with an error response.
     A concurrent duplicate waits, and runs the function only if the first call raises or dies. A crash just after the
     work, before the mark is set, therefore repeats the work.
@@ -126,41 +166,6 @@ def once(
       it often changes with each deploy. Under `python -m`, the module's full name counts.
 
     A script that also runs under another file name, such as through a symbolic link, warns about its own results.
-
-    Args:
-        name: a name, a path, or a function that computes one from some or all of the decorated function's arguments.
-        keep: how long to remember a success, at most 366 days.
-        timeout: how long to wait for a call that is still running. None waits forever.
-        replay: whether a duplicate returns the first call's result. That must be bytes, or a value that survives JSON
-            unchanged, of at most 64,000 bytes. Otherwise the first call warns, and its work still counts as done.
-        fingerprint: a function of the arguments, like the name. A duplicate must have the same value. Only a hash is
-            stored.
-        ttl: how long the lock outlives a caller that has died.
-        data: stored with the lease, but not with the mark.
-        max_hold: see `lessor.lock`.
-        on_lost: see `lessor.lock`.
-        keeper: see `Client.acquire`.
-        client: the client to use instead of the default one.
-
-    Raises:
-        AcquireTimeout: another call is still running, and may yet fail. Retry later.
-        FingerprintDiffers: a call with another fingerprint has succeeded. The function has not run.
-        ResultNotStored: the work is done, but there is no result to replay. The function has not run again.
-        LeaseLost: the function has succeeded, but lost its lock, so a duplicate may have run too. The client still
-            tries to set the mark.
-        Unavailable, ServiceBusy, ClusterTooOld: the function has not run.
-        LockMisused: a Django transaction is open. The function has not run.
-        BadRequest: an argument is invalid, or the function returned an exception or unfinished work, such as a future.
-
-    Warns:
-        RuntimeWarning: a transaction that the function has locked is still open. Or, with `replay`, the result cannot
-            be stored, or it comes from a different function.
-
-    >>> @lessor.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=40)
-    ... def handle(event_id):
-    ...     return "handled"
-    >>> print([handle(event_id) for event_id in (1, 1, 2)])
-    ['handled', SKIPPED, 'handled']
     """
     check_flag("replay", replay)
     if fingerprint is not None and not callable(fingerprint):
@@ -228,6 +233,9 @@ class _Once:
         if check_no_transaction is not None:
             check_no_transaction()
         completion = completion or Completion(options.keep_ms)
+        return self._run_locked(options, completion, work)
+
+    def _run_locked(self, options: OnceOptions[Lease], completion: Completion, work: Callable[[], R]) -> R:
         with TransactionWatch():
             lock = Lock(self._client, options)
             with lock as lease:

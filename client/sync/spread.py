@@ -36,24 +36,14 @@ def spread(
 ) -> None:
     """Run `handler(shard)` for this process's share of the shards, until the call is interrupted or `until` is set.
 
-    All processes that make this call with the same `name` are its replicas. Each shard runs on one of them, under a
-    lease on `(*name, "shards", *item)`. With equal lists and capacities, their loads differ by at most one. When a
-    replica joins or leaves, only the shards that must move are stopped.
-
-    A handler must return soon after `shard.active` has become false. That happens when its shard moves, when its lease
-    is in jeopardy, and when the call ends. The lease is released only after the handler has ended, so a handler that
-    does not stop keeps its shard from running elsewhere. If it raises or returns unasked, it is restarted after a delay
-    that grows from 1 to 30 seconds. Each distinct failure is logged with a traceback, and its repetitions are counted.
-
-    Handlers start with a copy of the caller's context, as tasks do. In the blocking API, each run of a handler or of
-    the list's function has its own Flask-SQLAlchemy session, and a handler's Django connections are closed after it.
-
-    When the call ends, each handler works on for up to five seconds, until a successor is ready for its shard. Closing
-    the client, or exiting, stops the handlers at once. In each case, the call waits for them to end. At exit, that is
-    too late for executors and `multiprocessing`, so end the call first.
-
-    If the call is on the main thread and SIGTERM has its default action, that signal ends every spread in the process,
-    which then exits with status 143. A second SIGTERM kills it.
+    >>> done, followed = threading.Event(), []
+    >>> def follow(shard):
+    ...     followed.append(shard.name)
+    ...     done.set()
+    ...     shard.sleep()
+    >>> lessor.spread("feeds", ["news"], follow, settle=0, until=done)
+    >>> print(followed)
+    ['news']
 
     Args:
         name: the name of the whole job. Use it, and the names below it, for nothing else.
@@ -75,14 +65,24 @@ def spread(
             refusal is logged instead, and the call keeps trying.
         ClientClosed: the client was closed before the call, or has failed.
 
-    >>> done, followed = threading.Event(), []
-    >>> def follow(shard):
-    ...     followed.append(shard.name)
-    ...     done.set()
-    ...     shard.sleep()
-    >>> client.spread("feeds", ["news"], follow, settle=0, until=done)
-    >>> print(followed)
-    ['news']
+    All processes that make this call with the same `name` are its replicas. Each shard runs on one of them, under a
+    lease on `(*name, "shards", *item)`. With equal lists and capacities, their loads differ by at most one. When a
+    replica joins or leaves, only the shards that must move are stopped.
+
+    A handler must return soon after `shard.active` has become false. That happens when its shard moves, when its lease
+    is in jeopardy, and when the call ends. The lease is released only after the handler has ended, so a handler that
+    does not stop keeps its shard from running elsewhere. If it raises or returns unasked, it is restarted after a delay
+    that grows from 1 to 30 seconds. Each distinct failure is logged with a traceback, and its repetitions are counted.
+
+    Handlers start with a copy of the caller's context, as tasks do. In the blocking API, each run of a handler or of
+    the list's function has its own Flask-SQLAlchemy session, and a handler's Django connections are closed after it.
+
+    When the call ends, each handler works on for up to five seconds, until a successor is ready for its shard. Closing
+    the client, or exiting, stops the handlers at once. In each case, the call waits for them to end. At exit, that is
+    too late for executors and `multiprocessing`, so end the call first.
+
+    If the call is on the main thread and SIGTERM has its default action, that signal ends every spread in the process,
+    which then exits with status 143. A second SIGTERM kills it.
     """
     check_handler(handler, allow_async=False)
     function = find_list_function(shards, allow_async=False)

@@ -15,7 +15,7 @@ from .lock import Lock
 def reject_name_function(name: object) -> None:
     """Raise BadRequest for `@try_lock` and for a name that is a function, which only a decorator could call."""
     if callable(name):
-        raise BadRequest("try_lock is not a decorator; pass the name itself, or use lessor.recipes.singleton")
+        raise BadRequest("try_lock is not a decorator; pass the name itself, or use lessor.singleton")
 
 
 class TryLock(BlockingOnly):
@@ -31,7 +31,7 @@ class TryLock(BlockingOnly):
         raise LockMisused("try_lock acquires nothing by itself; enter it in a `with` block, and test its lease")
 
     def __call__(self, *_: object) -> NoReturn:
-        raise BadRequest("try_lock is not a decorator; to skip a whole function, use lessor.recipes.singleton")
+        raise BadRequest("try_lock is not a decorator; to skip a whole function, use lessor.singleton")
 
     def __enter__(self) -> Lease | None:
         statement, call_site = WithStatement.current()

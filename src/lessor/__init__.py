@@ -6,19 +6,19 @@ Most programs need only one of these calls:
     A lock only if it is free    with lessor.try_lock(name) as lease:  # None if it is taken
     A lock around a transaction  locked_transaction(name)              # lessor.adapters.django
                                  lock_transaction(session, name)       # lessor.adapters.sqlalchemy
-    A scheduled job              @lessor.recipes.singleton(name, every="1m")
+    A scheduled job              @lessor.singleton(name, every="1m")
     A leader                     with lessor.lock(name, on_lost="kill"):
-    A limit on concurrency       with lessor.lock(lessor.units(name, 1)):  # after `lessor semaphore create`
+    A limit on concurrency       with lessor.semaphore(name, 3):
     A limit on the rate          with lessor.rate_limit(name, 10, per="63s"):
     One name out of a pool       with lessor.lock_any(names) as lease:
     Shards shared by replicas    lessor.spread(name, shards, handler)
-    Once for each event          @lessor.once(name, keep="3d", timeout=40)  # the name may be a function of the call
+    Once for each event          @lessor.once(name, keep="3d", timeout=2)  # the name may be a function of the call
 
 None of them needs a client. Name the nodes and the namespace in the environment, or pass the URL to `configure`:
 
     LESSOR_ENDPOINTS=lessor://h1:7411,h2:7411,h3:7411/shop
 
-For asyncio, use the same calls from `lessor.aio` and `lessor.recipes.aio`. For the arguments, see `help(lessor.lock)`.
+For asyncio, use the same calls from `lessor.aio`. For the arguments, see `help(lessor.lock)`.
 
 For everything else, `connect` returns a client. This one talks to a node in the same process:
 
@@ -94,12 +94,14 @@ if TYPE_CHECKING:
     from .client.sync.client import Client, connect
     from .client.sync.default_client import default_client
     from .client.sync.default_lock import lock, try_lock
+    from .client.sync.default_semaphore import semaphore
     from .client.sync.lease import Lease
     from .client.sync.lock import Lock
     from .client.sync.lock_any import lock_any
     from .client.sync.once import once
     from .client.sync.permit import Permit
     from .client.sync.rate_limit import RateLimit, rate_limit
+    from .client.sync.recipes.singleton import singleton
     from .client.sync.shard import Shard
     from .client.sync.spread import spread
     from .client.sync.watch import Watch
@@ -199,6 +201,8 @@ __all__ = [
     "rate_limit",
     "read",
     "recipes",
+    "semaphore",
+    "singleton",
     "spread",
     "start_watching",
     "try_lock",
@@ -233,12 +237,14 @@ _LAZY_IMPORTS = {
     "client.sync.client": "Client connect",
     "client.sync.default_client": "default_client",
     "client.sync.default_lock": "lock try_lock",
+    "client.sync.default_semaphore": "semaphore",
     "client.sync.lease": "Lease",
     "client.sync.lock": "Lock",
     "client.sync.lock_any": "lock_any",
     "client.sync.once": "once",
     "client.sync.permit": "Permit",
     "client.sync.rate_limit": "RateLimit rate_limit",
+    "client.sync.recipes.singleton": "singleton",
     "client.shared.configuration": "configure",
     "client.sync.shard": "Shard",
     "client.sync.spread": "spread",
@@ -252,7 +258,7 @@ _LAZY_IMPORTS = {
 }
 
 _CLIENT_RECIPES = (
-    "barrier cached_lock double_barrier election gate group party reentrant_lock semaphore stable_leadership workers"
+    "barrier cached_lock double_barrier election gate group party reentrant_lock stable_leadership workers"
 )
 """Methods of a client that users look for beside `lock`."""
 
@@ -260,9 +266,7 @@ _CLIENT_RECIPES = (
 def _explain_missing(module: str, name: str) -> AttributeError:
     """Return the error for a name that `lessor` or `lessor.aio` lacks."""
     hint = ""
-    if name == "singleton":
-        hint = f"; use {module.replace('lessor', 'lessor.recipes')}.singleton(...)"
-    elif name in _CLIENT_RECIPES.split():
+    if name in _CLIENT_RECIPES.split():
         hint = f"; it is a method of a client, so use {module}.default_client().{name}(...)"
     return AttributeError(f"module {module!r} has no attribute {name!r}{hint}")
 

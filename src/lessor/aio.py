@@ -6,10 +6,12 @@ from . import _explain_missing
 from .client.aio.client import Client, Lease, Lock, connect
 from .client.aio.default_client import default_client
 from .client.aio.default_lock import lock, try_lock
+from .client.aio.default_semaphore import semaphore
 from .client.aio.lock_any import lock_any
 from .client.aio.once import once
 from .client.aio.permit import Permit
 from .client.aio.rate_limit import RateLimit, rate_limit
+from .client.aio.recipes.singleton import singleton
 from .client.aio.shard import Shard
 from .client.aio.spread import spread
 from .client.aio.watch import Watch
@@ -30,6 +32,8 @@ __all__ = [
     "lock_any",
     "once",
     "rate_limit",
+    "semaphore",
+    "singleton",
     "spread",
     "try_lock",
 ]

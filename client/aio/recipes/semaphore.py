@@ -31,7 +31,7 @@ class Semaphore(BaseLock):
     """A counting semaphore with `limit` units.
 
     If `limit` is given, the semaphore exists only while it has holders or waiters. Otherwise, it must already have been
-    created with `Client.create_semaphore`.
+    created with `Client.create_semaphore`. `lessor.aio.semaphore` returns one, and describes the arguments.
 
     >>> async def example(client):
     ...     pool = client.semaphore("licenses", 3)
@@ -45,15 +45,23 @@ class Semaphore(BaseLock):
     True
     """
 
+    _timeout: Duration | None = None  # for a semaphore that an earlier release has pickled
+
     def __init__(
-        self, client: LeaseClient, name: Name, limit: int | None = None, *, ttl: Duration | None = 30.0
+        self,
+        client: LeaseClient,
+        name: Name,
+        limit: int | None = None,
+        *,
+        timeout: Duration | None = None,
+        ttl: Duration | None = 30.0,
     ) -> None:
         check_name_and_ttl(name, ttl)
         unit = units(name, 1, limit)
         super().__init__()
         self._client = client
-        self._name, self._limit, self._ttl = name, normalize(limit), ttl
-        self._unit_lock = client.lock(unit, ttl)
+        self._name, self._limit, self._timeout, self._ttl = name, normalize(limit), timeout, ttl
+        self._unit_lock = client.lock(unit, ttl, timeout=timeout)
 
     def __repr__(self) -> str:
         limit = "" if self._limit is None else f" limit={self._limit}"
@@ -108,7 +116,7 @@ class Semaphore(BaseLock):
     async def acquire(
         self,
         count: int = 1,
-        timeout: Duration | None = None,
+        timeout: Duration | None = -1,
         *,
         blocking: bool = True,
         data: bytes = b"",
@@ -120,11 +128,12 @@ class Semaphore(BaseLock):
         """Acquire `count` units, waiting in the queue if necessary. See `Client.acquire` for the exceptions.
 
         As in `threading`, `acquire(False)` and `acquire(blocking=False)` return False instead of waiting.
-        A `timeout` of -1 waits forever. Unlike in `threading`, one that expires raises AcquireTimeout.
+        As for a lock, a `timeout` of None waits forever, and -1 uses the semaphore's own. Unlike in `threading`, one
+        that expires raises AcquireTimeout.
         """
         if isinstance(count, bool):
             count, blocking = 1, blocking if count else False
-        timeout = parse_blocking(blocking=blocking, timeout=timeout)
+        timeout = parse_blocking(blocking=blocking, timeout=self._timeout if blocking and timeout == -1 else timeout)
         if not blocking:
             return (
                 await self.try_acquire(

@@ -90,17 +90,21 @@ def singleton(
 ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | Skipped]]]:
     """Decorate a function so that it runs on only one host at a time, such as a cron job installed on many hosts.
 
-    A skipped call logs who holds the job and since when, at INFO. That takes one more request, if INFO is enabled for
-    the logger `lessor.client.lock`. The first skip that is caused by a parent or a child of the name logs a warning.
-
-    In asyncio, the function is cancelled if the lease is lost.
+    >>> async def example(client):
+    ...     @lessor.aio.singleton("nightly-report", min_hold=60)
+    ...     async def report():
+    ...         return "done"
+    ...     print(await report(), await report())
+    >>> run(example)
+    done SKIPPED
 
     Args:
         name: the name of the job, and of the lease held while it runs. `lessor lock` with this name is the same
             job. The name may be a function that takes some or all of the job's arguments. With `every`, a fixed name
             warns if the function has named parameters. If all its calls are one job, write `lambda: "report"`.
         client: the client to use. By default, all jobs share one connection, with the settings of
-            `lessor.configure` and the environment. LESSOR_NAMESPACE is ignored.
+            `lessor.configure` and the environment. LESSOR_NAMESPACE is ignored, and without any endpoints, it uses
+            the local server's default address.
         timeout: how long to wait if the job is running elsewhere or has just run. After that, the call is skipped and
             returns SKIPPED. If the service is unreachable, the call raises AcquireTimeout or Unavailable instead.
         every: start at most one run in each period of this length, even if that run fails. Periods are counted from
@@ -121,13 +125,12 @@ def singleton(
         progress_timeout: renew the lease only as long as `job_lease().progress()` is called at least this often.
         data: stored with the lease and visible to other clients.
 
-    >>> async def example(client):
-    ...     @client.singleton("nightly-report", min_hold=60)
-    ...     async def report():
-    ...         return "done"
-    ...     print(await report(), await report())
-    >>> run(example)
-    done SKIPPED
+    In asyncio, the function is cancelled if the lease is lost.
+
+    A skipped call logs who holds the job and since when, at INFO. That takes one more request, if INFO is enabled for
+    the logger `lessor.client.lock`. The first skip that is caused by a parent or a child of the name logs a warning.
+
+    `lessor.recipes.aio.singleton` is the same function.
     """
     # Invalid arguments must fail when the job is defined, not when it first runs.
     if callable(name):
