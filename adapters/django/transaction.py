@@ -89,7 +89,7 @@ def locked_transaction(
 
     Example:
         ```python
-        @locked_transaction(lambda account_id: ("account", account_id))
+        @locked_transaction(lambda account_id: ("account", account_id), timeout=2)
         def deposit(account_id, amount):
             account = Account.objects.get(pk=account_id)
             account.balance += amount

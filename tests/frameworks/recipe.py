@@ -28,7 +28,7 @@ VICTIM_TTL_S = 5
 """For a worker that a test kills. Its survivors run the example as printed, with time to spare for a stall."""
 
 _TAKES_A_LEASE = re.compile(
-    r"(\b(?:lock|try_lock|lock_any|once|singleton|lock(?:ed)?_transaction)\((?:[^()]|\([^()]*\))+?),?\s*\)"
+    r"(\b(?:lock|try_lock|lock_any|once|semaphore|singleton|lock(?:ed)?_transaction)\((?:[^()]|\([^()]*\))+?),?\s*\)"
 )
 
 

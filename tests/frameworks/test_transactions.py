@@ -50,9 +50,14 @@ print("credits", Account.objects.get().credits)
 SQLALCHEMY_RUN = read_program(__file__, "run_sqlalchemy.py")
 
 
+def outlast_stalls(site):
+    """Raise the examples' timeouts, because these tests do not retry. test_busy_sites.py runs them as printed."""
+    for path in site.folder.rglob("*.py"):
+        path.write_text(re.sub(r'(timeout=|TIMEOUT": )\d+', r"\g<1>60", path.read_text()))
+
+
 def run(site, command, *variables):
-    for path in site.folder.rglob("*.py"):  # the examples' own timeout would not outlast a stall
-        path.write_text(re.sub(r"timeout=\d+", "timeout=60", path.read_text()))
+    outlast_stalls(site)
     site.commands.append(command)
     process = site.start(command, *variables)
     assert process.wait(SOON_S) == 0, site.read_output(process)
@@ -92,6 +97,7 @@ def run_victim(site, file_name, command):
     """Run a program that is killed in the middle of an example's work."""
     as_printed = (site.folder / file_name).read_text()
     site.write(file_name, with_ttl(as_printed, VICTIM_TTL_S))
+    outlast_stalls(site)
     site.commands.append(command)
     victim = site.start(command)
     assert victim.wait(SOON_S) == -signal.SIGKILL, site.read_output(victim)
@@ -126,6 +132,7 @@ def test_the_documented_django_tests_pass(django_site):
 @pytest.mark.deep
 def test_marks_outlive_the_rollback_of_a_test_case(django_site):
     django_site.write("shop/tests.py", (django_site.folder / "shop/tests.py").read_text().replace("{uuid4()}", "all"))
+    outlast_stalls(django_site)
     django_site.commands.append(command := "python manage.py test shop")
     process = django_site.start(command)
     assert process.wait(SOON_S) == 1
