@@ -84,14 +84,16 @@ def render_page(command: CommandNode) -> str:
         f'.TH "{title.upper()}" 1 "" "lessor {__version__}" "lessor"',
         *(".SH NAME", f"{_escape(title)} \\- {_escape(summary)}"),
         *(".SH SYNOPSIS", _escape(usage)),
-        *(".SH DESCRIPTION", *_render_paragraphs(parser.description or "")),
+        *(".SH DESCRIPTION", *_render_paragraphs(parser.summary)),
+        *(".SH EXAMPLES", *_render_examples(parser.examples)),
     ]
     if command.subcommands:
         lines.append(".SH COMMANDS")
         for child in command.subcommands:
             lines += [".TP", f"\\fB{_escape(child.name)}\\fR", f"{_escape(child.help)}; see {_reference(child)}"]
     lines += [".SH OPTIONS", *_render_options(parser)]
-    lines += [".SH EXAMPLES", *_render_examples(parser.examples)]
+    if parser.notes:
+        lines += [".SH NOTES", *_render_paragraphs(parser.notes)]
     exit_status = "\n".join(f"  {line}" for line in parser.exit_code_help.splitlines())
     lines += [".SH EXIT STATUS", *_render_paragraphs(exit_status)]
     lines += [".SH ENVIRONMENT", *_render_paragraphs(HELP_FOOTER)]

@@ -33,8 +33,7 @@ def documented_commands() -> Iterator[tuple[str, str]]:
 
 def help_examples() -> Iterator[tuple[str, str]]:
     for name, parser in commands().items():
-        examples = (parser.epilog or "").partition("\n\n")[0]
-        yield from ((name, line.strip()) for line in examples.splitlines() if line.startswith("  lessor "))
+        yield from ((name, line) for line in parser.examples.splitlines() if line.startswith("lessor "))
 
 
 def parse_command_line(line: str, monkeypatch: pytest.MonkeyPatch) -> None:

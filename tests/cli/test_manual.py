@@ -35,6 +35,11 @@ def test_each_command_has_a_page_with_its_options(pages: dict[str, Path]) -> Non
         assert [flag for flag in env_vars(parser) if f"\\fB{flag}".replace("-", "\\-") not in page] == []
 
 
+def test_a_page_has_the_order_of_the_help(pages: dict[str, Path]) -> None:
+    headings = re.findall(r"^\.SH (.*)", pages["lessor-lock"].read_text(), re.MULTILINE)
+    assert headings[2:7] == ["DESCRIPTION", "EXAMPLES", "OPTIONS", "NOTES", "EXIT STATUS"]
+
+
 def test_the_pages_are_well_formed(pages: dict[str, Path]) -> None:
     for path in pages.values():
         text = path.read_text(encoding="ascii")

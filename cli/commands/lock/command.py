@@ -40,22 +40,13 @@ The command runs with these environment variables:
 Waiting: without --timeout, `lessor lock` waits indefinitely, even while the service is down. After one second it
 reports who holds the lease or why the service is not responding.
 
-Cron: with --every, the command starts at most once in each period of TIME across all hosts, and never while another run
-holds the lease. Periods are counted from the Unix epoch on this host's clock, so 1h begins on the hour and 1d at
-midnight UTC. With --min-hold, two starts are at least TIME apart instead; choose a TIME that is longer than the clock
-skew between the hosts and shorter than the interval between runs. With either, a run counts even if it fails or is
-killed, and even with --read or --count. Python's `singleton` with the same name and TIME is the same job.
+Cron: docs/guides/jobs.md explains --every, --min-hold and --overdue-after, and how to share a job with Python's
+`lessor.singleton`. A run counts even with --read or --count. Choose a --min-hold that is longer than the clock skew
+between the hosts and shorter than the interval between runs. A skipped run exits with the code set by -E, and -q
+silences it only if the reason is a run of the same job. --timeout only waits for an earlier run that is still going.
 
 With --every, a call just before a period begins waits for it, if the current period's run is over half a period old.
 That takes at most 5s, or a tenth of TIME if that is less, and does not count toward --timeout.
-
-A skipped run exits with the code set by -E. With -q it prints nothing, provided that the reason is a run of the same
-job. --timeout defaults to 0; if set, it only waits for an earlier run that is still in progress. Each start is recorded
-as a mark. `lessor show NAME` prints the command that clears it, to run the job again early.
-
-With --overdue-after, each run records its holder, start, duration and outcome in a register below NAME. Only exit code
-0 is a success. If recording fails, it prints a warning, and delays the run by at most 2s at each end. It needs a single
-NAME that is held exclusively, and a TIME longer than --every and --min-hold.
 
 Multiple NAMEs are acquired atomically, which prevents deadlocks. Nested `lessor lock` commands can deadlock.
 
