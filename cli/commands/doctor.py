@@ -11,8 +11,9 @@ from ...client.ops.doctor.probe import probe_cluster
 from ...client.ops.status import ClusterStatus
 from ...core.diagnostics.conditions import FAULT, WARNING
 from .. import exit_codes
+from ..errors import explain_silent_default
 from ..options import add_endpoints, add_json, add_request_timeout
-from ..output import colourize, pluralize, print_json, printable, supports_colour
+from ..output import colourize, pluralize, print_error, print_json, printable, supports_colour
 from ..parser import Commands, Parser
 from .status import node_to_json
 
@@ -76,6 +77,8 @@ def run(options: argparse.Namespace) -> int:
         for finding in results:
             print(_format_finding(finding))
         print(_format_summary(results, faults, warnings))
+        if advice := explain_silent_default(ClusterStatus(probe.nodes)):
+            print_error("doctor", advice)
     fails_strict = any(finding.level == WARNING and finding.check not in ADVISORY_CHECKS for finding in results)
     return exit_codes.FAILED if faults or (fails_strict and options.strict) else exit_codes.OK
 

@@ -7,14 +7,13 @@ from typing import Any
 from ...client.ops.status import ClusterStatus, NodeStatus, describe_role, query_status
 from ...core.diagnostics.conditions import ConditionKind, find_condition, find_outage
 from ...core.diagnostics.diagnosis import newest_status
-from ...core.endpoints import DEFAULT_ENDPOINTS
 from ...core.text import format_command
 from ...core.wire import versions
 from ...core.wire.requests import StatusResponse
 from ...transport.ingress.guard import DESCRIPTOR_SHORTAGE_COUNTER
 from ...transport.resolver import find_unresolved_hosts, parse_host
 from .. import exit_codes
-from ..errors import DEV_HINT, find_key_refusal
+from ..errors import explain_silent_default, find_key_refusal
 from ..options import add_endpoints, add_json, add_request_timeout
 from ..output import format_duration, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
@@ -218,8 +217,7 @@ def explain_unhealthy(cluster: ClusterStatus) -> str:
     if not cluster.majority and (refusal := find_key_refusal(cluster)):
         return refusal
     if outage := find_outage(cluster.conditions, leader=cluster.leader):
-        is_unconfigured = not cluster.responses and [node.endpoint for node in cluster.nodes] == [DEFAULT_ENDPOINTS]
-        return printable(f"{outage}, or {DEV_HINT}" if is_unconfigured else str(outage))
+        return printable(explain_silent_default(cluster) or str(outage))
     responded = f"only {len(cluster.responses)} of {len(cluster.nodes)} endpoints responded"
     doctor = format_command("doctor", endpoints=",".join(node.endpoint for node in cluster.nodes))
     return f"{responded}; a majority is required. Check --endpoints, or run `{doctor}`"

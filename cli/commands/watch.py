@@ -25,7 +25,7 @@ from ...core.wire.reasons import format_reason
 from ...transport.resolver import describe_unresolved_hosts
 from .. import exit_codes
 from ..connection import connect_client
-from ..errors import describe_leaderless_fault, find_key_refusal
+from ..errors import describe_leaderless_fault, explain_silent_default, find_key_refusal
 from ..log import silenced
 from ..name_hints import print_name_hints
 from ..names import PATH_HELP, Path, add_name_argument, format_path, get_path
@@ -206,7 +206,9 @@ class OutageMonitor:
 
 def _describe_outage(cluster: ClusterStatus, endpoints: list[str]) -> str:
     if not cluster.responses:
-        return find_key_refusal(cluster) or f"no response from {', '.join(endpoints)}"
+        return (
+            find_key_refusal(cluster) or explain_silent_default(cluster) or f"no response from {', '.join(endpoints)}"
+        )
     if not cluster.leader:
         return describe_leaderless_fault(cluster) or "no leader is known, so no events can occur"
     return ""

@@ -68,7 +68,7 @@ def test_every_command_is_covered():
 
 def test_version_and_help():
     assert run(LESSOR, "--version").stdout == f"lessor {lessor.__version__}\n"
-    assert "Start with `lessor serve --dev` and `lessor hold NAME`" in run(LESSOR, "--help").stdout
+    assert r"`set LESSOR_ENDPOINTS=local:C:\locks` and `lessor hold NAME`" in run(LESSOR, "--help").stdout
 
 
 def test_paths_in_a_configuration_file(capsys, tmp_path):
