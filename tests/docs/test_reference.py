@@ -8,6 +8,7 @@ import pytest
 import lessor
 import lessor.fencing
 from lessor.core.limits import EVENTS_RETAINED, WEB_IDEMPOTENCY_KEYS_MAX
+from tools import docs_reference, docs_signatures
 
 from ..support.nodes import running_node
 from ..support.project import PACKAGES, python_files
@@ -37,6 +38,28 @@ def test_every_recipe_is_documented() -> None:
 
 def test_the_table_of_options_is_current() -> None:
     assert options.PAGE.read_text(encoding="utf-8") == options.render_page(), "run `python -m tests.docs.options`"
+
+
+@pytest.mark.slow
+@pytest.mark.default_timeouts
+def test_the_signatures_are_current() -> None:
+    page = docs_signatures.PAGE.read_text(encoding="utf-8")
+    assert page == docs_signatures.render_page(), "run `python tools/docs_signatures.py`"
+
+
+def test_every_object_that_links_to_the_reference_is_named_there() -> None:
+    linked = set(re.findall(r"\[(`lessor[\w.]*`)\]\([\w./]*api\.md\)", manual_text()))
+    page = docs_signatures.PAGE.read_text(encoding="utf-8")
+    assert linked
+    assert [name for name in linked if name not in page] == [], "add it to NAMES in tools/docs_signatures.py"
+
+
+@pytest.mark.slow
+def test_the_site_recommends_the_short_names_and_keeps_the_old_ones() -> None:
+    pages = docs_reference.api_pages()
+    for name in ("singleton", "aio.singleton", "semaphore", "aio.semaphore"):
+        assert f"::: lessor.{name}\n" in pages["reference/api/recommended-calls.md"]
+    assert "::: lessor.recipes.singleton\n" in pages["reference/api/recipes.md"]
 
 
 def test_the_event_limit_is_documented() -> None:
