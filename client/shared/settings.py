@@ -22,7 +22,8 @@ ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
 """The environment variable that names the nodes and, in a URL, the namespace."""
 
 ENDPOINTS_HINT: Final = (
-    "for example to local:/tmp/locks for a directory on this host, or to lessor://HOST:7411/shop for a server"
+    "for example to local:~/locks for a directory on this host (which needs the server extra), or to "
+    "lessor://HOST:7411/shop for a server"
 )
 
 NAMESPACE_VARIABLE: Final = "LESSOR_NAMESPACE"

@@ -47,6 +47,7 @@ def make_locks(api, client):
         "cached_lock": default.cached_lock("x"),
         "cached_lock, client": client.cached_lock("x"),
         "semaphore": default.semaphore("x", 2),
+        "semaphore, timeout": api.semaphore("x", 2, timeout=60),
         "rate_limit": _limit(api),
         "rate_limit, client": _limit(client),
         "rate_limit, combined": _limit(api) & _limit(api, ("x", "b")),
@@ -56,7 +57,8 @@ def make_locks(api, client):
 def make_decorators(api, client):
     """Return the objects that are only decorators."""
     singleton = (lessor.recipes.aio if api is lessor.aio else lessor.recipes).singleton
-    return {
+    shielded = {"once, shield": api.once("x", keep="1h", shield=True)} if api is lessor.aio else {}
+    return shielded | {
         "lock, name function": api.lock(name_of, on_lost=on_lost),
         "once": api.once("x", keep="1h"),
         "once, client": client.once("x", keep="1h", on_lost=on_lost),

@@ -27,12 +27,15 @@ Client.resume                       G   ~    G    +   +    +    +    G    G    +
 Client.reentrant_lock               +   +    +    +   +    +    +    A    A    A    A    R
 @Client.reentrant_lock              +   +    +    +   +    +    +    A    A    A    A    R
 Client.cached_lock                  +   +    C    C   C    C    C    C    C    C    C    C
-Client.semaphore                    +   U    U    U   U    U    U    U    U    U    U    U
+semaphore                           +   +    U    U   U    U    U    U    U    U    U    U
+@semaphore                          +   +    U    U   U    U    U    U    U    U    U    U
+Client.semaphore                    +   +    U    U   U    U    U    U    U    U    U    U
 recipes.Semaphore.acquire           +   +    +    +   +    +    +    A    A    A    B    B
 recipes.Semaphore.try_acquire       +   ~    +    +   +    +    +    A    A    A    B    B
 recipes.Semaphore.try_acquire_free  +   ~    +    +   +    +    +    A    A    A    B    B
 recipes.Election.campaign           +   +    V    +   +    +    +    +    E    +    B    B
 recipes.Election.try_campaign       +   ~    V    +   +    +    +    +    E    +    B    B
+@singleton                          +   +    +    +   +    +    +    A    A    A    A    J
 @recipes.singleton                  +   +    +    +   +    +    +    A    A    A    A    J
 @Client.singleton                   +   +    +    +   +    +    +    A    A    A    A    J
 locked_transaction                  +   +    T    T   T    T    T    T    T    T    T    T

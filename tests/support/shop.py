@@ -57,7 +57,7 @@ def work(key=None):
     return run
 
 
-import_orders = handle_event = render = call_api = reindex = work
+import_orders = create_database = handle_event = render = call_api = reindex = work
 
 
 def export_orders(store):

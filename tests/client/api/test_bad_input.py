@@ -56,6 +56,7 @@ INVALID: list[tuple[Callable[[Any], Any], str]] = [
     (lambda client: client.reentrant_lock("x", ttl=0), "ttl must be between"),
     (lambda client: client.semaphore("", 3), "must not be empty"),
     (lambda client: client.semaphore("x", 3, ttl=0), "ttl must be between"),
+    (lambda client: client.semaphore("x", 3, timeout="soon"), "timeout"),
     (lambda client: client.election("\0"), "must not contain control characters"),
     (lambda client: client.election("x", ttl=0), "ttl must be between"),
     (lambda client: client.stable_leadership(""), "must not be empty"),

@@ -131,7 +131,7 @@ LOCKS = {
 ACQUIRABLE = LOCKS | {
     "reentrant": lambda api: api.client.reentrant_lock("x"),
     "semaphore": lambda api: api.client.semaphore("x", 1),
-    "default semaphore": lambda api: api.module.default_client().semaphore("x", 1),
+    "default semaphore": lambda api: api.module.semaphore("x", 1),
 }
 KINDS = ACQUIRABLE | {"cached": lambda api: api.client.cached_lock("x", idle=0, tenure=0)}
 ONE_OF_EACH = ("lock", "reentrant", "semaphore")

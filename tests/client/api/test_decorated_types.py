@@ -24,6 +24,8 @@ DECORATORS = [
     'lessor{module}.lock(lambda day: ("x", day))',
     *[f'{on}.once("x", keep=1, replay={flag})' for on in ("lessor{module}", "{client}") for flag in (False, True)],
     'lessor.recipes{module}.singleton("x")',
+    'lessor{module}.singleton("x")',
+    'lessor{module}.semaphore("x", 3, timeout=2)',
     *[f'{{client}}.{name}("x")' for name in ("lock", "semaphore", "reentrant_lock", "cached_lock", "singleton")],
 ]
 

@@ -22,10 +22,9 @@ FRAMEWORKS = {
     ),
 }
 CALLS = ["lock('x')", "lock(lambda: 'x')", "once('x', keep=9)", "rate_limit('x', 1, per=9)", "lock_any(['x'])"]
+CALLS += ["singleton('x')", "semaphore('x', 1)"]
 DECORATORS = [
     *[f"{package}.{call}" for package in ("lessor", "lessor.aio") for call in CALLS],
-    "lessor.recipes.singleton('x')",
-    "lessor.recipes.aio.singleton('x')",
     "locked_transaction('x')",
 ]
 

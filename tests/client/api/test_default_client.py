@@ -75,8 +75,10 @@ def test_defining_and_configuring_neither_connects_nor_reads_the_key(monkeypatch
     lessor.configure(key="missing.key")
     locked = lessor.lock("x")(print)
     lessor.aio.lock(lambda: "x")
+    lessor.semaphore("x", 1)(print)
+    lessor.aio.semaphore("x", 1)
     assert client_ref._pool == {}
-    with pytest.raises(lessor.BadRequest, match=r"set LESSOR_ENDPOINTS or call lessor\.configure"):
+    with pytest.raises(lessor.BadRequest, match=r"set LESSOR_ENDPOINTS, .*local:.* or call lessor\.configure"):
         locked()
 
 
@@ -135,14 +137,22 @@ def test_the_blocking_lock_warns_inside_an_event_loop_only_if_it_has_to_wait(cli
 
 
 @pytest.mark.parametrize("module", [lessor, lessor.aio])
-@pytest.mark.parametrize("name", ["lock", "try_lock", "once", "rate_limit", "lock_any"])
+@pytest.mark.parametrize("name", ["lock", "try_lock", "once", "rate_limit", "lock_any", "semaphore", "spread"])
 def test_the_example_in_the_docstring_runs(module, name):
     function = getattr(module, name)
-    names = {"asyncio": asyncio, "lessor": lessor, "run": lambda example: asyncio.run(example(None))}
+    names = {"asyncio": asyncio, "threading": threading, "lessor": lessor}
+    names["run"] = lambda example: asyncio.run(example(None))
     example = doctest.DocTestParser().get_doctest(function.__doc__, names, function.__name__, None, 0)
     failed, attempted = doctest.DocTestRunner().run(example)
     assert attempted
     assert not failed
+
+
+@pytest.mark.parametrize("module", [lessor, lessor.aio])
+@pytest.mark.parametrize("name", ["lock", "once", "rate_limit", "lock_any", "semaphore", "singleton", "spread"])
+def test_a_docstring_shows_its_example_first(module, name):
+    _summary, example, details, *_ = getattr(module, name).__doc__.split("\n\n")
+    assert (example.split()[0], details.split()[0] in ("Args:", "Raises:")) == (">>>", True)
 
 
 def test_a_wait_can_be_cancelled(client):
@@ -322,6 +332,7 @@ def test_functions_sent_by_value_lock_in_the_senders_namespace(node, client, con
     for api, recipes, body in ((lessor, lessor.recipes, count), (lessor.aio, lessor.recipes.aio, count_async)):
         explicit = api.connect(endpoints, namespace)
         decorators = [api.lock("x"), api.lock(lambda name: name), *[recipes.singleton(lambda name: name)] * configured]
+        decorators += [api.semaphore("x", 1, timeout=60)]
         decorators += [explicit.lock("x"), explicit.semaphore("x", 1), explicit.reentrant_lock("x")]
         functions += [decorate(body) for decorate in [*decorators, explicit.singleton("x")]]
     done = subprocess.run(

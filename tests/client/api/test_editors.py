@@ -48,7 +48,14 @@ def test_completion_offers_the_api(query, typed, wanted):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "call", ['lock("x")', 'lock(("invoice", 42), timeout=10)', 'lock(lessor.units("x", 1, limit=4))', 'try_lock("x")']
+    "call",
+    [
+        'lock("x")',
+        'lock(("invoice", 42), timeout=10)',
+        'lock(lessor.units("x", 1, limit=4))',
+        'try_lock("x")',
+        'semaphore("x", 3)',
+    ],
 )
 @pytest.mark.parametrize(("statement", "api"), [("with lessor", "sync"), ("async with lessor.aio", "aio")])
 def test_a_block_gets_a_lease(query, statement, api, call):

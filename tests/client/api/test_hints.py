@@ -1,5 +1,8 @@
 """An error that a newcomer meets names a fix that is safe, and that the program has not tried already."""
 
+import pickle
+from dataclasses import FrozenInstanceError, replace
+
 import pytest
 
 import lessor
@@ -38,13 +41,35 @@ def test_a_missing_semaphore_names_its_namespace(client, call):
 
 @pytest.mark.parametrize("api", [lessor, lessor.aio])
 def test_a_recipe_that_is_not_in_the_module_says_where_it_is(api):
-    recipes = "lessor.recipes" if api is lessor else "lessor.recipes.aio"
-    with pytest.raises(AttributeError, match=rf"use {recipes}\.singleton"):
-        _ = api.singleton
-    methods = {name for name in vars(api.Client) if not name.startswith("_")} - {"singleton", *api.__all__}
-    assert methods >= {"party", "election", "semaphore"}
+    methods = {name for name in vars(api.Client) if not name.startswith("_")} - set(api.__all__)
+    assert methods >= {"party", "election", "barrier"}
     for name in methods:
         with pytest.raises(AttributeError, match=rf"use {api.__name__}\.default_client\(\)\.{name}\("):
             getattr(api, name)
     with pytest.raises(AttributeError, match=r"has no attribute 'nothing'$"):
         _ = api.nothing
+
+
+@pytest.mark.parametrize(
+    ("cls", "call"),
+    [
+        (lessor.Lock, "lessor.lock("),
+        (lessor.aio.Lock, "lessor.aio.lock("),
+        (lessor.Semaphore, "lessor.semaphore("),
+        (lessor.RateLimit, "lessor.rate_limit("),
+        (lessor.aio.RateLimit, "lessor.aio.rate_limit("),
+    ],
+)
+@pytest.mark.parametrize("arguments", [(), ("a",), ("a", 3), ("a", 3, 1, 2)])
+@pytest.mark.parametrize("options", [{}, {"per": 1}, {"timeout": 1}])
+def test_a_class_names_the_function_to_call(cls, call, arguments, options):
+    with pytest.raises(TypeError) as caught:
+        cls(*arguments, **options)
+    assert call in str(caught.value)
+
+
+def test_the_state_of_a_semaphore_can_still_be_constructed():
+    state = lessor.Semaphore("a", ("a",), "shop", 3, units=1, waiting=0, data=b"")
+    assert pickle.loads(pickle.dumps(state)) == replace(state, limit=3) != replace(state, limit=4)
+    with pytest.raises(FrozenInstanceError):
+        state.limit = 4

@@ -34,7 +34,7 @@ TRANSACTIONS = {
 
 OTHER_ARGUMENTS = (
     "self name path wants ticket client limit count blocking value idle tenure min_hold every names keep replay "
-    "overdue_after "
+    "overdue_after shield "
     "fingerprint session bind using savepoint durable"
 ).split()
 """The arguments that say what to lock, or that make sense for only one kind of call."""
@@ -84,11 +84,13 @@ class Api:
         function = resolve(self.module, row)
         if row == "@lock(function)":
             return function(lambda: name, **options)
-        if row == "@recipes.singleton":
+        if row in ("@singleton", "@recipes.singleton"):
             return function(name, client=self.client, **options)
         if row == "Client.resume":
             original = self.observer.acquire(name, options.pop("ttl"), detached=True)
             return function(self.client, original.ticket(), **options)
+        if row in ("semaphore", "@semaphore"):
+            return function(name, 1, **options)
         if row == "Client.semaphore":
             return function(self.client, name, 1, **options)
         if row.startswith("recipes.Semaphore"):

@@ -34,7 +34,12 @@ async def job_async():
     return lessor.recipes.aio.job_lease()
 
 
-FOLLOW = [lock, lambda _: asyncio.run(lock_async()), lambda cluster: cluster.client()]
+def semaphore(_):
+    with lessor.semaphore("x", 1) as lease:
+        return lease
+
+
+FOLLOW = [lock, semaphore, lambda _: asyncio.run(lock_async()), lambda cluster: cluster.client()]
 JOBS = [lessor.recipes.singleton("job")(lambda _: lessor.recipes.job_lease()), lambda _: asyncio.run(job_async())]
 IGNORE = [
     lambda cluster, create=create: create(cluster.endpoints)

@@ -71,13 +71,16 @@ async def scenario(endpoints: str, namespace: str, example: Callable[[Any], Any]
 
 
 @pytest.mark.parametrize("module", mostly_slow(EXAMPLES))
-def test_the_docstring_examples_run(module: str, node) -> None:
+def test_the_docstring_examples_run(module: str, node, monkeypatch) -> None:
+    monkeypatch.setattr("lessor.client.shared.settings._configured", None)
+    monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
+    lessor.configure(node.endpoints, module)
     with lessor.connect(node.endpoints, module) as client:
 
         def run(example: Callable[[Any], Any]) -> None:
             asyncio.run(scenario(node.endpoints, module, example))
 
-        found = {"client": client, "run": run, "threading": threading, "asyncio": asyncio}
+        found = {"client": client, "run": run, "threading": threading, "asyncio": asyncio, "lessor": lessor}
         result = doctest.testmod(importlib.import_module(module), extraglobs=found)
     assert result.attempted
     assert not result.failed

@@ -25,7 +25,9 @@ async def use_everything():
     async with aio.lock("lock"), aio.try_lock("try"), aio.lock_any(["a", "b"]), aio.rate_limit("rate", 9, per=60):
         pass
     await aio.once("once", keep=60)(work)()
-    await lessor.recipes.aio.singleton("singleton")(work)()
+    await aio.once("shielded", keep=60, shield=True)(work)()
+    await aio.singleton("singleton")(work)()
+    await aio.semaphore("semaphore", 1)(work)()
     stop = asyncio.Event()
 
     async def handle(_shard):

@@ -1,0 +1,222 @@
+"""With `shield=True`, no cancellation of the caller can make `once` repeat work that has started (P15)."""
+
+import asyncio
+import gc
+from contextvars import ContextVar
+
+import pytest
+
+import lessor
+from lessor.client.aio import shield
+
+from ..loops import run_with_client, until
+from .test_cancelled_work import ENTRY_POINTS, WARNING, default_client  # noqa: F401 - a fixture
+
+NAME = ("charge", "k1")
+
+
+class Payment:
+    """A shielded charge that lasts until `may_end` is set."""
+
+    def __init__(self, client, once=None, **options):
+        self.client, self.charges, self.error = client, 0, None
+        self.started, self.may_end = asyncio.Event(), asyncio.Event()
+
+        @(once or client.once)(NAME, keep=600, ttl=600, shield=True, **options)
+        async def charge():
+            self.charges += 1
+            self.started.set()
+            await self.may_end.wait()
+            if self.error is not None:
+                raise self.error
+            return "ch_7"
+
+        self.charge = charge
+
+    async def begin(self):
+        caller = asyncio.create_task(self.charge())
+        await self.started.wait()
+        return caller
+
+    async def cancel(self, caller):
+        """Cancel the caller, and give it a round trip in which to react."""
+        caller.cancel()
+        await self.client.describe(NAME)
+
+    async def check_charged_once(self):
+        self.may_end.set()
+        assert (await self.charge(), self.charges) == (lessor.SKIPPED, 1)
+
+
+@pytest.fixture
+def scenario(node, client):
+    yield lambda body: run_with_client(node, client.namespace, body)
+    assert not shield._running
+
+
+@pytest.mark.parametrize("options", [{}, {"replay": True}], ids=["plain", "replay"])
+@pytest.mark.parametrize("entry", ENTRY_POINTS)
+def test_the_cancellation_follows_the_work_and_its_mark(scenario, caplog, entry, options):
+    async def body(client):
+        payment = Payment(client, ENTRY_POINTS[entry](client), timeout=0, **options)
+        await payment.cancel(caller := await payment.begin())
+        assert not caller.done()
+        payment.may_end.set()
+        await asyncio.wait([caller])
+        assert caller.cancelled()
+        assert (await payment.charge(), payment.charges) == ("ch_7" if options else lessor.SKIPPED, 1)
+
+    scenario(body)
+    assert WARNING not in caplog.text
+
+
+def test_a_caller_that_is_waiting_for_the_lock_ends_at_once(scenario):
+    async def body(client):
+        async def count_claims(count):
+            return len(await client.describe(NAME)) == count
+
+        payment = Payment(client)
+        async with client.lock(NAME):
+            caller = asyncio.create_task(payment.charge())
+            await until(lambda: count_claims(2), "the call waits")
+            caller.cancel()
+            await asyncio.wait([caller])
+            assert caller.cancelled()
+            await until(lambda: count_claims(1), "it has left the queue")
+        assert payment.charges == 0
+
+    scenario(body)
+
+
+@pytest.mark.slow
+def test_a_cancellation_at_any_step_leaves_the_work_either_done_or_not_begun(scenario):
+    async def body(client):
+        begun, ended = [], []
+
+        @client.once(lambda key: ("step", key), keep=600, shield=True)
+        async def work(key):
+            begun.append(key)
+            await asyncio.to_thread(ended.append, key)
+
+        for steps in range(100):
+            caller = asyncio.create_task(work(steps))
+            for _ in range(steps):
+                loop = asyncio.get_running_loop()
+                loop.call_soon((turn := loop.create_future()).set_result, None)
+                await turn
+            caller.cancel()
+            await asyncio.wait([caller])
+            assert begun == ended
+            await work(steps)
+        assert begun == ended == list(range(100))
+
+    scenario(body)
+
+
+def test_a_second_cancellation_ends_the_wait_but_not_the_work(scenario):
+    async def body(client):
+        payment = Payment(client)
+        await payment.cancel(caller := await payment.begin())
+        caller.cancel()
+        await asyncio.wait([caller])
+        assert caller.cancelled()
+        del caller
+        gc.collect()
+        await payment.check_charged_once()
+
+    scenario(body)
+
+
+def test_an_anyio_cancel_scope_is_left_while_the_work_goes_on(scenario):
+    anyio = pytest.importorskip("anyio")
+
+    async def body(client):
+        payment = Payment(client)
+        async with anyio.create_task_group() as group:
+            group.start_soon(payment.charge)
+            await payment.started.wait()
+            group.cancel_scope.cancel()
+        await payment.check_charged_once()
+
+    scenario(body)
+
+
+def test_a_timeout_around_the_call_is_raised_after_the_work(scenario):
+    async def body(client):
+        async def call():
+            async with limit:
+                await payment.charge()
+
+        payment, limit = Payment(client), asyncio.timeout(None)
+        caller = asyncio.create_task(call())
+        await payment.started.wait()
+        limit.reschedule(0)
+        await client.describe(NAME)
+        await payment.check_charged_once()
+        with pytest.raises(TimeoutError):
+            await caller
+
+    scenario(body)
+
+
+@pytest.mark.parametrize("cancellations", [0, 1, 2])
+def test_a_failure_is_raised_or_else_logged_and_can_be_retried(scenario, caplog, cancellations):
+    async def body(client):
+        payment = Payment(client)
+        caller = await payment.begin()
+        for _ in range(cancellations):
+            await payment.cancel(caller)
+        payment.error = ValueError("declined")
+        payment.may_end.set()
+        await asyncio.wait([caller, *shield._running])
+        assert caller.cancelled() if cancellations else caller.exception() is payment.error
+        payment.error = None
+        assert (await payment.charge(), payment.charges) == ("ch_7", 2)
+
+    scenario(body)
+    logged = [record.exc_info[0] for record in caplog.records if record.exc_info]
+    assert logged == ([ValueError] if cancellations else [])
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+@pytest.mark.parametrize("cancel_on_loss", [False, True])
+def test_the_loss_of_its_lease_has_the_same_effect_as_without_a_shield(scenario, caplog, cancel_on_loss, is_cancelled):
+    async def body(client):
+        lost = asyncio.Event()
+        payment = Payment(client, cancel_on_loss=cancel_on_loss, on_lost=lambda _: lost.set())
+        caller = await payment.begin()
+        if is_cancelled:
+            await payment.cancel(caller)
+        await client.break_lease((await client.describe(NAME))[0].token, "the test")
+        await lost.wait()
+        if not cancel_on_loss:
+            payment.may_end.set()
+        await asyncio.wait([caller])
+        assert caller.cancelled() if is_cancelled else isinstance(caller.exception(), lessor.LeaseLost)
+        payment.may_end.set()
+        assert await payment.charge() == ("ch_7" if cancel_on_loss else lessor.SKIPPED)
+
+    scenario(body)
+    assert ("failed after its caller had been cancelled" in caplog.text) == is_cancelled
+
+
+def test_the_function_reads_its_callers_context_but_cannot_change_it(scenario):
+    variable = ContextVar("variable")
+
+    async def body(client):
+        @client.once("x", keep=600, shield=True)
+        async def swap():
+            return variable.set("the function's").old_value
+
+        variable.set("the caller's")
+        assert (await swap(), variable.get()) == ("the caller's", "the caller's")
+
+    scenario(body)
+
+
+def test_only_the_asyncio_api_has_the_option(client):
+    for once in (lessor.once, client.once):
+        with pytest.raises(TypeError, match="shield"):
+            once("x", keep=1, shield=True)
+    with pytest.raises(lessor.BadRequest, match="shield must be True or False"):
+        lessor.aio.once("x", keep=1, shield="yes")
