@@ -8,7 +8,7 @@ Most programs need only one of these calls:
                                  lock_transaction(session, name)       # lessor.adapters.sqlalchemy
     A scheduled job              @lessor.singleton(name, every="1m")
     A leader                     with lessor.lock(name, on_lost="kill"):
-    A limit on concurrency       with lessor.semaphore(name, 3):
+    A limit on concurrency       with lessor.semaphore(name, 4):
     A limit on the rate          with lessor.rate_limit(name, 10, per="63s"):
     One name out of a pool       with lessor.lock_any(names) as lease:
     Shards shared by replicas    lessor.spread(name, shards, handler)
