@@ -1,6 +1,7 @@
-"""The Django guide's asynchronous payment, as printed, charges a caller that hangs up and retries only once."""
+"""The asynchronous payments of the Django and FastAPI guides charge a caller that hangs up and retries only once."""
 
 import json
+import select
 import socket
 import sqlite3
 import subprocess
@@ -8,15 +9,17 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
+from itertools import chain
 from pathlib import Path
 
 import pytest
 
-from ..docs.manual import example
 from ..support import waiting
+from ..support.children import read_program
 from ..support.sockets import HOST
 from ..support.waiting import until
 from .recipe import SOON_S, Recipe
+from .sites import HEADERS, fastapi_guide, replace_once, wait_for_port
 
 pytestmark = pytest.mark.slow
 
@@ -29,51 +32,91 @@ class Account(models.Model):
 """
 
 
-class Shop:
-    """The guide's files, and a database with one account."""
+class Payments:
+    """A server whose provider is slow until a file `let-go` exists, and a caller that pays 5 with one key."""
 
-    def __init__(self, site: Recipe) -> None:
-        self.site = site
-        site.write("shielding.py", example("# shielding.py\n").text)
-        site.write("shop/__init__.py", "")
-        site.write("shop/models.py", MODELS)
-        site.write("asgi.py", (Path(__file__).parent / "programs/django_payments.py").read_text())
+    def __init__(self, site: Recipe, path: str, receipt: dict[str, object], program: str) -> None:
+        self.site, self.path, self.receipt = site, path, receipt
+        site.write("asgi.py", read_program(__file__, program))
         site.write("waiting.py", Path(waiting.__file__).read_text())
         site.write("notes", "")
-        self.query("CREATE TABLE shop_account AS SELECT 1 AS id, 0 AS balance")
-
-    def query(self, statement: str) -> list[tuple[int]]:
-        with closing(sqlite3.connect(self.site.folder / "db.sqlite3")) as database:
-            return database.execute(statement).fetchall()
 
     def count(self, event: str) -> int:
         return (self.site.folder / "notes").read_text().split().count(event)
 
     @contextmanager
     def serve(self, middleware: str = "none") -> Iterator["subprocess.Popen[str]"]:
-        self.site.commands.append(f"{sys.executable} -m uvicorn asgi:app --host {HOST} --port 0 --lifespan off")
-        server = self.site.start(self.site.commands[-1], {"MIDDLEWARE": middleware})
-        prefix = f"running on http://{HOST}:"
-        until(lambda: prefix in self.site.read_output(server) or server.poll() is not None, "the server listens")
-        assert server.poll() is None, self.site.read_output(server)
-        self.port = int(self.site.read_output(server).partition(prefix)[2].split()[0])
+        command = f"{sys.executable} -m uvicorn asgi:app --host {HOST} --port 0 --lifespan off"
+        server = self.site.start_unlisted(command, {"MIDDLEWARE": middleware})
+        self.port = wait_for_port(self.site, server)
+        self.sent = 0
         yield server
 
     def send(self) -> HTTPConnection:
         connection = HTTPConnection(HOST, self.port, timeout=SOON_S)
-        connection.request("POST", "/1", '{"amount": 5}', {"Idempotency-Key": "k1"})
+        connection.request("POST", self.path, '{"amount": 5}', HEADERS)
+        self.sent += 1
         return connection
 
-    def hang_up_during_the_charge(self) -> None:
-        with closing(self.send()) as impatient:
-            until(lambda: self.count("charging"), "the charge begins")
-            impatient.sock.shutdown(socket.SHUT_RDWR)
-        until(lambda: self.count("hung-up"), "Django cancels the view")
+    def send_until(self, condition: Callable[[], object], description: str) -> HTTPConnection:
+        """Return a request under way once the condition holds. Like a client, retry after a 503, as in a stall."""
+        connection = self.send()
+
+        def holds() -> bool:
+            nonlocal connection
+            if condition():
+                return True
+            if select.select([connection.sock], [], [], 0)[0]:
+                with closing(connection):
+                    assert connection.getresponse().status == 503
+                connection = self.send()
+            return False
+
+        until(holds, description)
+        return connection
+
+    def start_the_charge(self) -> HTTPConnection:
+        return self.send_until(lambda: self.count("charging"), "the charge begins")
+
+    def retry_during_the_charge(self) -> HTTPConnection:
+        return self.send_until(
+            lambda: len(self.site.client.leases()) == 2 or self.count("charging") == 2, "the retry arrives"
+        )
 
     def check_paid(self, retry: HTTPConnection, *, charges: int) -> None:
-        response = retry.getresponse()
-        assert (response.status, json.load(response)) == (201, {"charge": "ch_7"})
-        assert (self.count("charging"), self.query("SELECT balance FROM shop_account")) == (charges, [(5,)])
+        retries = chain([retry], iter(self.send, None))
+
+        def get_outcome() -> tuple[int, bytes] | None:
+            with closing(next(retries)) as connection:
+                response = connection.getresponse()
+                return None if response.status == 503 else (response.status, response.read())
+
+        status, body = until(get_outcome, "a response other than 503")
+        assert (status, json.loads(body), self.count("charging")) == (201, self.receipt, charges)
+
+
+class Shop(Payments):
+    """The Django guide's files, and a database with one account."""
+
+    def __init__(self, site: Recipe) -> None:
+        super().__init__(site, "/1", {"charge": "ch_7"}, "django_payments.py")
+        site.write("shop/__init__.py", "")
+        site.write("shop/models.py", MODELS)
+        self.query("CREATE TABLE shop_account AS SELECT 1 AS id, 0 AS balance")
+
+    def query(self, statement: str) -> list[tuple[int]]:
+        with closing(sqlite3.connect(self.site.folder / "db.sqlite3")) as database:
+            return database.execute(statement).fetchall()
+
+    def hang_up_during_the_charge(self) -> None:
+        with closing(self.start_the_charge()) as impatient:
+            before = self.count("hung-up")
+            impatient.sock.shutdown(socket.SHUT_RDWR)
+        until(lambda: self.count("hung-up") > before, "Django cancels the view")
+
+    def check_paid(self, retry: HTTPConnection, *, charges: int) -> None:
+        super().check_paid(retry, charges=charges)
+        assert self.query("SELECT balance FROM shop_account") == [(5,)]
 
 
 @pytest.fixture
@@ -85,12 +128,32 @@ def shop(recipe: Callable[[str], Recipe]) -> Shop:
 def test_the_retry_waits_for_the_first_charge(shop: Shop, middleware: str) -> None:
     with shop.serve(middleware) as server:
         shop.hang_up_during_the_charge()
-        with closing(shop.send()) as retry:
-            until(lambda: len(shop.site.client.leases()) == 2 or shop.count("charging") == 2, "the retry arrives")
+        with closing(shop.retry_during_the_charge()) as retry:
             shop.site.write("let-go", "")
             shop.check_paid(retry, charges=1)
-        until(lambda: shop.count("finished") == 2, "Django has cleaned up after both requests")
+        until(lambda: shop.count("finished") == shop.sent, "Django has cleaned up after all requests")
         assert "Traceback" not in shop.site.read_output(server)
+
+
+@pytest.mark.parametrize(
+    "middleware",
+    [
+        "http-asyncio",
+        *(pytest.param(it, marks=pytest.mark.deep) for it in ("http-anyio", "asgi-asyncio", "asgi-anyio")),
+    ],
+)
+def test_fastapi_charges_once_behind_a_timeout_middleware(recipe: Callable[[str], Recipe], middleware: str) -> None:
+    site = recipe("bank_api.py")
+    guide = replace_once(fastapi_guide(), "print('charging', payment.amount)", "await call_provider()")
+    site.write("fastapi_guide.py", guide)
+    payments = Payments(site, "/users/ann/payments", {"payment": 7, "amount": "5"}, "fastapi_payments.py")
+    with payments.serve(middleware) as server:
+        with closing(payments.start_the_charge()):
+            until(lambda: payments.count("timed-out"), "the middleware cancels the request")
+        with closing(payments.retry_during_the_charge()) as retry:
+            site.write("let-go", "")
+            payments.check_paid(retry, charges=1)
+        assert "Traceback" not in site.read_output(server)
 
 
 def test_a_failure_after_the_caller_has_gone_is_logged_and_can_be_retried(shop: Shop) -> None:

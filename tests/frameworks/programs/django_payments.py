@@ -34,12 +34,13 @@ def blocking_middleware(get_response):
 
 
 logging.basicConfig()
+middleware = [f"{__name__}.blocking_middleware"] if os.environ["MIDDLEWARE"] == "blocking" else []
 settings.configure(
     ROOT_URLCONF=__name__,
     ALLOWED_HOSTS=["*"],
     INSTALLED_APPS=["lessor.adapters.django", "shop"],
     DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}},
-    MIDDLEWARE=[f"{__name__}.blocking_middleware"] if os.environ["MIDDLEWARE"] == "blocking" else [],
+    MIDDLEWARE=[*middleware, "shop.middleware.RetryLater"],
     LOGGING_CONFIG=None,
 )
 django.setup()
