@@ -20,7 +20,7 @@ from .manual import Example
 RUN_ELSEWHERE = (
     "import psycopg",  # test_examples.py, with PostgreSQL
     "    export()",  # test_migrating.py
-    '"local:',  # starts a node in the background; see test_first_lock.py
+    'print("fencing token:"',  # the quick starts, which use a local directory; see test_first_lock.py
     "sys.argv",  # tests/transport/test_feed_docs.py
     "def test_",  # tests/testing/test_pytest_plugin.py
     "from tooz ",  # tests/adapters/test_tooz.py
@@ -44,17 +44,10 @@ def wsgi_app(environ: dict[str, Any], start_response: Callable[..., Any]) -> lis
     return [b"ok"]
 
 
-def provide_shielding(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Save the helper that the manual tells its reader to copy, and make it importable."""
-    (folder / "shielding.py").write_text(manual.example("# shielding.py\n").text, encoding="utf-8")
-    monkeypatch.syspath_prepend(folder)
-
-
 @contextmanager
 def provide_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, Any]]:
     """Yield the names that examples take for granted, with the test's own default client and working directory."""
     monkeypatch.chdir(tmp_path)
-    provide_shielding(tmp_path, monkeypatch)
     monkeypatch.setattr("signal.signal", lambda *_: None)  # an example must not replace the handlers of pytest
     monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
     monkeypatch.setattr("lessor.client.shared.settings._configured", None)

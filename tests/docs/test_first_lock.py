@@ -1,4 +1,4 @@
-"""The examples that use a local directory run as pasted, with no server and no settings."""
+"""The examples that use a local directory run as pasted, with no server and no other settings."""
 
 import os
 import re
@@ -12,13 +12,18 @@ from lessor.transport.local.directory import LocalDirectory
 from . import manual
 from .output import to_pattern
 
-LOCAL = [block for block in manual.examples("python") if '"local:' in block.text]
+LOCAL = [block for block in manual.examples("python") if 'print("fencing token:"' in block.text]
 AS_SHIPPED = (pytest.mark.default_timeouts, pytest.mark.progress_messages)
 """The README's example must work without the patience of the tests."""
 
 
 def test_the_first_example_of_the_readme_needs_no_server():
     assert next(block for block in manual.PAGES["README.md"].examples if block.language == "python") in LOCAL
+
+
+def test_no_example_configures_a_directory():
+    """The directory would win over the LESSOR_ENDPOINTS that the program gets in production."""
+    assert [page.name for page in manual.MANUAL if any('configure("local:' in it.text for it in page.examples)] == []
 
 
 @pytest.mark.parametrize(
@@ -29,13 +34,14 @@ def test_the_first_example_of_the_readme_needs_no_server():
     ],
 )
 def test_the_example_runs_as_pasted(block, tmp_path):
-    assert '"local:locks"' in block.text, "the test stops only the node of this directory"
+    [export] = [other.text for other in block.section() if other.language == "sh" and other.line < block.line]
+    assert '"local:$PWD/locks"' in export, "the test stops only the node of this directory"
     environment = dict(os.environ)
     environment["LESSOR_IDLE_TIMEOUT"] = "60"  # in case the test run is killed
     directory = LocalDirectory(tmp_path.resolve() / "locks")
     try:
         done = subprocess.run(
-            [sys.executable, "-i"],
+            ["sh", "-c", export + 'exec "$0" -i', sys.executable],
             input=block.text + "\n",
             cwd=tmp_path,
             env=environment,

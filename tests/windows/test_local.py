@@ -37,7 +37,8 @@ with lessor.lock("job", ttl=3600) as lease:
 """Nothing expires during a test, so only the holder's death can free the lock."""
 
 
-def test_the_first_example_of_the_readme_runs_as_pasted(directory):
+def test_the_first_example_of_the_readme_runs_as_pasted(directory, monkeypatch):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", f"local:{Path.cwd() / 'locks'}")
     block = next(block for block in manual.PAGES["README.md"].examples if block.language == "python")
     done = run(sys.executable, "-i", text=block.text + "\n")
     assert "fencing token: 1" in done.stdout, done.stderr
