@@ -55,6 +55,7 @@ APPLICATION = {
     "manage.py": "import shop\nshop.work()\n",
     "bin/gunicorn": "#!/bin/sh\nexec python -c 'import shop; shop.note(\"served\")'\n",
     "test_orders.py": "import shop\ndef test_an_import(warehouse):\n    shop.work()\n",
+    "test_database.py": "import shop\ndef test_the_url(database_url):\n    shop.current.url = database_url\n",
 }
 
 

@@ -102,7 +102,7 @@ def once_per_key(log: Log) -> None:
 
 
 def carries_on_after(timeout_s: float) -> Promise:
-    """A call that gets no lock in time works anyway, but no call works twice, and no worker succeeds twice for a key."""
+    """A call that gets no lock in time works anyway, but only once, and no worker succeeds twice for a key."""
 
     def check(log: Log) -> None:
         errors = {note["error"] for note in log.of("failed")}

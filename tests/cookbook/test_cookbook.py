@@ -63,6 +63,7 @@ AREAS = {
         Recipe("Waiting for a permit", "rate", [rate_limited(10, MINUTE_S)], threads=2, page=RATE_LIMITS),
         Recipe("One of a pool", "gpu", [never_overlaps, uses_only("cuda:0", "cuda:1")], page=POOLS),
         Recipe("A resource shared by parallel tests", "tests", [never_overlaps], 1.0),
+        Recipe("One setup for all test workers", "setup", ONCE, 1.0),
     ],
 }
 RECIPES = {recipe.driver: recipe for area in AREAS.values() for recipe in area}

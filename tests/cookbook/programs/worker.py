@@ -15,6 +15,7 @@ import traceback
 import uuid
 from contextlib import suppress
 from pathlib import Path
+from types import ModuleType
 
 import shop
 
@@ -252,6 +253,20 @@ def tests():
     return call
 
 
+def setup():
+    """Each key stands for one run of the tests, which all workers share. test_setup.py uses xdist itself."""
+    import pytest
+
+    def call(key):
+        xdist = ModuleType("xdist")
+        xdist.testrun_uid = pytest.fixture(lambda: key, scope="session", name="testrun_uid")
+        arguments = ["-q", "--tb=line", "--assert=plain", "-p", "no:cacheprovider", "test_database.py"]
+        check_status(pytest.main(arguments, [xdist]))
+        return shop.current.url
+
+    return call
+
+
 def run(command, variables):
     check_status(subprocess.call(command, shell=True, env={**variables, "SHOP_CALL": shop.current.call}))
 
@@ -266,7 +281,7 @@ def check_status(status):
 def note_lost_leases():
     """Log each lock that this process loses, including those for which the recipe handles the error."""
     from lessor.client.sansio import held_leases
-    from lessor.core.wire.results import Released
+    from lessor.core.wire.results import Completed, Released
 
     def set_state(lease, state, original=held_leases._set_state):
         if state is held_leases.LeaseState.LOST and not lease.detached:
@@ -275,7 +290,7 @@ def note_lost_leases():
 
     def release(leases, lease, *, on_done, original=held_leases.HeldLeases.release, **options):
         def done(result):
-            if lease.is_done and not isinstance(result, Released):  # the service failed just after the work
+            if lease.is_done and not isinstance(result, Released | Completed):  # the service failed at the end
                 shop.note("lost")
             on_done(result)
 
