@@ -14,7 +14,6 @@ import sys
 import time
 
 import lessor
-from lessor.recipes import SKIPPED
 
 EXIT_OK = 0
 EXIT_SKIPPED = 1
@@ -34,7 +33,7 @@ def main() -> int:
                 print("running", flush=True)
                 time.sleep(args.work)  # replace this with your work
 
-            if job() is SKIPPED:
+            if job() is lessor.SKIPPED:
                 print("skipped: another host is running the job or has just run it")
                 return EXIT_SKIPPED
     except (lessor.Unavailable, lessor.AcquireTimeout, lessor.ServiceBusy, lessor.LeaseLost) as error:

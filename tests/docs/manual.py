@@ -119,14 +119,19 @@ def page_with(snippet: str) -> Page:
     raise LookupError(f"no page contains {snippet!r}; if it was rewritten, update the test that looks for it")
 
 
-def run(blocks: Iterable[Example], names: dict[str, Any], endpoints: str) -> dict[Example, str]:
+def run(
+    blocks: Iterable[Example], names: dict[str, Any], endpoints: str, *, patient: bool = False
+) -> dict[Example, str]:
     """Run Python examples in order with the globals `names`, and return what each one printed.
 
     The endpoints in the examples are replaced with `endpoints`. A traceback shows the line on the page.
+    With `patient`, the two seconds of a web request become a minute, so that a stall cannot end them.
     """
     printed = {}
     for block in blocks:
         source = "\n" * (block.line - 1) + _ENDPOINTS.sub(endpoints, block.text)
+        if patient:
+            source = re.sub(r"timeout=2\b", "timeout=60", source)
         with redirect_stdout(StringIO()) as output:
             exec(compile(source, str(ROOT / block.page), "exec"), names)
         printed[block] = output.getvalue()

@@ -13,16 +13,17 @@ from ..frameworks.recipe import DEFAULT_TTL_S
 from ..support.project import ROOT, name_of, python_files
 from .manual import MANUAL
 
-TIMEOUT_S = 40
+REQUEST_S = 2
+TASK_S = 40
 
 JOBS = {
-    r"(lock|lock(ed)?_transaction)\(.*\('(account|cart|changed|import|invoice|oauth|page)', .*=": {
-        "timeout": TIMEOUT_S
-    },
-    r"lock\(.*partner-api": {"timeout": TIMEOUT_S},
-    r"once\((name|.*'webhook')": {"keep": "3d", "timeout": TIMEOUT_S},
-    r"once\(.*keep=.*replay=": {"keep": "1d", "timeout": TIMEOUT_S},
-    r"once\(.*'import-day'": {"keep": "30d", "timeout": TIMEOUT_S},
+    r"(lock|lock(ed)?_transaction)\(.*\('(account|cart|oauth|page|user)', .*=": {"timeout": REQUEST_S},
+    r"(lock|lock(ed)?_transaction)\(.*\('(changed|import|invoice)', .*=": {"timeout": TASK_S},
+    r"semaphore\('partner-api'": {"timeout": REQUEST_S},
+    r"once\((name|.*'webhook')": {"keep": "3d", "timeout": REQUEST_S},
+    r"once\((?!.*testrun_uid).*keep=.*replay=": {"keep": "1d", "timeout": REQUEST_S},
+    r"once\(.*testrun_uid": {"keep": "1d"},
+    r"once\(.*'import-day'": {"keep": "30d", "timeout": TASK_S},
     r"rate_limit\((name|'geocoder'|'llm-)": {"per": "63s"},
     r"rate_limit\('provider'": {"per": "63s", "timeout": 5},
     r"rate_limit\(.*'llm-user'": {"per": "1m"},
@@ -34,7 +35,7 @@ JOBS = {
 
 DURATIONS = {"ttl", "timeout", "keep", "per"}
 CALL = re.compile(
-    r"\b(?:lock|lock_any|once|rate_limit|singleton|lock(?:ed)?_transaction)\((?:[^()]|\((?:[^()]|\([^()]*\))*\))*\)"
+    r"\b(?:lock|lock_any|once|rate_limit|semaphore|singleton|lock(?:ed)?_transaction)\((?:[^()]|\((?:[^()]|\([^()]*\))*\))*\)"
 )
 
 
@@ -69,6 +70,6 @@ def test_every_once_and_rate_limit_is_one_of_the_jobs() -> None:
     assert [text for text in calls if not any(re.match(job, text) for job in JOBS)] == []
 
 
-def test_the_timeout_outwaits_a_killed_holder() -> None:
+def test_only_a_task_outwaits_a_killed_holder() -> None:
     for call in (lessor.lock, lessor.once):
-        assert inspect.signature(call).parameters["ttl"].default == DEFAULT_TTL_S < TIMEOUT_S
+        assert REQUEST_S < inspect.signature(call).parameters["ttl"].default == DEFAULT_TTL_S < TASK_S

@@ -1,7 +1,7 @@
 """The README's common jobs and the FastAPI guide finish their work in a burst that follows a killed worker.
 
-Only the killed worker's TTL and the windows of a minute are shortened. test_arguments.py checks that the printed
-timeouts also outwait the real TTL.
+Only the killed worker's TTL and the windows of a minute are shortened. A request does not outwait that TTL, so it is
+sent again after a timeout or a 503, as its client would.
 """
 
 import ast
@@ -12,7 +12,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -54,7 +54,7 @@ def names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str,
 
 
 def kill_a_worker_in(source: str) -> None:
-    program = FATAL_WORK + STUBS + with_ttl(source, VICTIM_TTL_S)
+    program = FATAL_WORK + STUBS + with_ttl(source, VICTIM_TTL_S).replace("timeout=2", f"timeout={SOON_S}")
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=SOON_S, check=False)
     assert done.returncode == -signal.SIGKILL, done.stderr
 
@@ -62,6 +62,14 @@ def kill_a_worker_in(source: str) -> None:
 def burst(call: Callable[[], Any]) -> Counter[Any]:
     with ThreadPoolExecutor(BURST) as pool:
         return Counter(pool.map(lambda _: call(), range(BURST)))
+
+
+def retried(call: Callable[[], Any]) -> Any:
+    deadline = time.monotonic() + 2 * SOON_S
+    while time.monotonic() < deadline:
+        with suppress(lessor.AcquireTimeout, lessor.Unavailable):
+            return call()
+    raise AssertionError("the call never got its turn")
 
 
 def common_job(snippet: str) -> str:
@@ -72,14 +80,14 @@ def common_job(snippet: str) -> str:
 @pytest.mark.parametrize("call", ["lock(", "lock_any("])
 def test_every_caller_gets_its_turn(call: str, names: dict[str, Any]) -> None:
     kill_a_worker_in(common_job(call))
-    burst(lambda: exec(common_job(call), dict(names)))
+    burst(lambda: retried(lambda: exec(common_job(call), dict(names))))
     assert len(names["runs"]) == BURST
 
 
 def test_one_delivery_handles_the_webhook(names: dict[str, Any]) -> None:
     kill_a_worker_in(common_job("once(") + "handle(1)")
     exec(common_job("once("), names)
-    assert burst(lambda: names["handle"](1)) == {None: 1, lessor.SKIPPED: BURST - 1}
+    assert burst(lambda: retried(lambda: names["handle"](1))) == {None: 1, lessor.SKIPPED: BURST - 1}
 
 
 def test_the_job_runs_again_in_a_later_period(names: dict[str, Any]) -> None:
@@ -109,20 +117,25 @@ def fastapi_guide() -> str:
     return "".join(ast.unparse(node) + "\n" for node in ast.parse(source).body if not isinstance(node, ast.With))
 
 
-def start_fastapi_after_a_kill(names: dict[str, Any], method: str, path: str) -> Any:
+def start_fastapi_after_a_kill(names: dict[str, Any], method: str, path: str, wait_s: float = 2) -> Any:
     kill_a_worker_in(
         fastapi_guide() + f"TestClient(api).request({method!r}, {path!r}, content={BODY!r}, headers={HEADERS})"
     )
-    exec(fastapi_guide(), names)
+    exec(fastapi_guide().replace("timeout=2", f"timeout={wait_s}"), names)
     return serve(names["api"])
 
 
 def request(port: int, method: str, path: str) -> int:
-    with closing(HTTPConnection(HOST, port, timeout=SOON_S)) as connection:
-        connection.request(method, path, BODY, HEADERS)
-        response = connection.getresponse()
-        response.read()
+    def send() -> int:
+        with closing(HTTPConnection(HOST, port, timeout=SOON_S)) as connection:
+            connection.request(method, path, BODY, HEADERS)
+            response = connection.getresponse()
+            response.read()
+        if response.status == 503:
+            raise lessor.Unavailable("try again", indefinite=False)
         return response.status
+
+    return retried(send)
 
 
 @pytest.mark.parametrize(
@@ -144,7 +157,7 @@ def test_fastapi_answers_every_request(
 def test_waiting_dependencies_leave_the_threads_to_the_routes(names: dict[str, Any]) -> None:
     client = names["client"]
     client.create_semaphore("partner-api", 4)
-    with start_fastapi_after_a_kill(names, "GET", "/quote") as port, ThreadPoolExecutor() as pool:
+    with start_fastapi_after_a_kill(names, "GET", "/quote", wait_s=SOON_S) as port, ThreadPoolExecutor() as pool:
         with client.lock(lessor.units("partner-api", 4)):
             statuses = pool.submit(burst, lambda: request(port, "GET", "/quote"))
             until(lambda: len(client.describe("partner-api")) == 1 + BURST, "all the requests wait at once")

@@ -39,14 +39,14 @@ def names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str,
 
 
 def run_page_of(block: Example, names: dict[str, Any]) -> dict[Example, str]:
-    return manual.run(runnable(block.page), names, names["endpoints"])
+    return manual.run(runnable(block.page), names, names["endpoints"], patient=True)
 
 
 @pytest.mark.parametrize("page", [page.name for page in manual.MANUAL if runnable(page.name)])
 def test_examples_print_what_is_shown_and_release_their_locks(page: str, names: dict[str, Any]) -> None:
     differences = [
         f"{page}:{block.line} printed:\n{printed}but the page shows:\n{block.output or 'no output block'}"
-        for block, printed in manual.run(runnable(page), names, names["endpoints"]).items()
+        for block, printed in manual.run(runnable(page), names, names["endpoints"], patient=True).items()
         if not matches(block.output, printed)
     ]
     assert not differences, "\n".join(differences)

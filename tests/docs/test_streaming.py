@@ -60,7 +60,7 @@ def test_the_lock_is_held_until_the_stream_ends(
 
     stream = rows("bob") if kind == "def" else async_rows("bob")  # kept, so the garbage collector cannot close it
     with provide_names(tmp_path, monkeypatch) as names:
-        manual.run(runnable(manual.example("def lock_export").page), names, names["endpoints"])
+        manual.run(runnable(manual.example("def lock_export").page), names, names["endpoints"], patient=True)
         as_printed, names["export_rows"] = names["export_rows"], lambda _: stream
         with serve(names["api"]) as port, names["client"].watch(("export", "bob")) as watch:
             with download(port) as first:
