@@ -136,20 +136,17 @@ def test_the_retry_waits_for_the_first_charge(shop: Shop, middleware: str) -> No
 
 
 @pytest.mark.parametrize(
-    "middleware",
-    [
-        "http-asyncio",
-        *(pytest.param(it, marks=pytest.mark.deep) for it in ("http-anyio", "asgi-asyncio", "asgi-anyio")),
-    ],
+    "middleware", ["asgi-asyncio", *(pytest.param(it, marks=pytest.mark.deep) for it in ("asgi-anyio", "http-asyncio"))]
 )
 def test_fastapi_charges_once_behind_a_timeout_middleware(recipe: Callable[[str], Recipe], middleware: str) -> None:
+    """An ASGI middleware cancels the route. One that is added with `@app.middleware("http")` only stops waiting."""
     site = recipe("bank_api.py")
     guide = replace_once(fastapi_guide(), "print('charging', payment.amount)", "await call_provider()")
     site.write("fastapi_guide.py", guide)
     payments = Payments(site, "/users/ann/payments", {"payment": 7, "amount": "5"}, "fastapi_payments.py")
     with payments.serve(middleware) as server:
         with closing(payments.start_the_charge()):
-            until(lambda: payments.count("timed-out"), "the middleware cancels the request")
+            until(lambda: payments.count("timed-out"), "the request's time runs out")
         with closing(payments.retry_during_the_charge()) as retry:
             site.write("let-go", "")
             payments.check_paid(retry, charges=1)

@@ -23,7 +23,7 @@ def note(event):
 
 async def charge():
     note("charging")
-    if not Path("let-go").exists():
+    if Path("notes").read_text().split() == ["charging"]:
         expirations[-1]()
         asyncio.get_running_loop().call_soon(note, "timed-out")
     await asyncio.to_thread(until, Path("let-go").exists, "the test lets the charge end")
