@@ -349,8 +349,8 @@ def recommend_call(call: str) -> Callable[[_Init], _Init]:
         def wrapper(self: object, /, *args: Any, **kwargs: Any) -> None:
             try:
                 initialize(self, *args, **kwargs)
-            except TypeError:
-                raise TypeError(f"{type(self).__name__} is not meant to be created directly; call {call}") from None
+            except TypeError as error:
+                raise TypeError(f"{type(self).__name__} is not meant to be created directly; call {call}") from error
 
         return cast("_Init", wrapper)
 

@@ -120,7 +120,8 @@ class Semaphore:
     def __init__(
         self, name: str, path: tuple[str, ...], namespace: str, limit: int, units: int, waiting: int, data: bytes
     ) -> None:
-        for field, item in zip(self.__match_args__, (name, path, namespace, limit, units, waiting, data), strict=True):
+        items = name, path, namespace, limit, units, waiting, data
+        for field, item in zip(Semaphore.__match_args__, items, strict=True):
             object.__setattr__(self, field, item)
 
 

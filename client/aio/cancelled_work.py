@@ -16,7 +16,7 @@ async def warn_if_cancelled(work: Awaitable[R], path: tuple[str, ...]) -> R:
     except asyncio.CancelledError:
         log.warning(
             "the work for %s was cancelled while it was running, so it is not marked as done, and a retry can repeat "
-            "it while its threads and requests still go on; if a caller that hangs up can cancel it, pass "
+            "it while its threads and requests still go on; if the cause is a caller that hangs up, pass "
             "shield=True to once; see docs/reference/runtimes.md#cancellation",
             format_name(path),
         )

@@ -149,12 +149,16 @@ def once(
     In asyncio, a call that is cancelled frees its lock and leaves no mark, so a retry repeats the work. If the function
     had started, the client logs a warning. A web server may cancel a view whose caller hangs up, so pass `shield=True`
     there. A call that is waiting for the lock still ends at once. But once the function has started, it finishes and
-    its success is recorded before the cancellation follows. If it fails instead, its exception is logged. A second
-    cancellation ends the caller's wait, while the work still finishes, so put timeouts inside the function.
+    its success is recorded before the cancellation follows. If it fails instead, its exception is logged.
+
+    In asyncio, a second cancellation ends the wait of a shielded call, and so does an anyio cancel scope, which cancels
+    repeatedly. The work goes on, but fails if it needs what ended with the request, such as the thread of Django's
+    `sync_to_async`. So put timeouts inside the function.
 
     In asyncio, the shield has a price, because the function then runs in a task of its own. It waits for a lock that
     its caller holds, instead of raising LockMisused. It outlives the loss of its caller's lease, and it cannot set its
-    caller's context variables. The loss of its own lease has the same effect as without a shield.
+    caller's context variables. Its SystemExit ends the event loop. The loss of its own lease has the same effect as
+    without a shield.
 
     A database transaction must begin and end inside the function, or a rollback could undo work that is marked as
     done. lessor's Django app checks that.

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
 
 from ...core.text import format_name
@@ -32,21 +31,20 @@ async def run_shielded(
         has_started = True
         return work()
 
+    def report(_: object) -> None:
+        """Log an exception that the caller will not see. Raising it instead would swallow the cancellation."""
+        if not task.cancelled() and (error := task.exception()) is not None and has_started:
+            log.error("the call for %s failed after its caller had been cancelled", format_name(path), exc_info=error)
+
     task = asyncio.create_task(run_locked(start), name=f"once {format_name(path)}")
     _running.add(task)
     task.add_done_callback(_running.discard)
     try:
         await asyncio.wait([task])  # unlike `await task`, this does not pass a cancellation on
     except asyncio.CancelledError:
-        task.add_done_callback(partial(_log_failure, path))
+        task.add_done_callback(report)
         if not has_started:
             task.cancel()
         await asyncio.wait([task])
         raise
     return task.result()
-
-
-def _log_failure(path: tuple[str, ...], task: asyncio.Task[Any]) -> None:
-    """Log an exception that the caller will not see. Raising it instead would swallow the cancellation."""
-    if not task.cancelled() and (error := task.exception()) is not None:
-        log.error("the call for %s failed after its caller had been cancelled", format_name(path), exc_info=error)

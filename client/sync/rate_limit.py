@@ -227,7 +227,7 @@ class RateLimit(_Limiter):
         compute_cost: Callable[..., int] | None = None,
     ) -> None:
         if not isinstance(options, AcquireOptions):
-            raise TypeError
+            raise TypeError("its arguments are internal")
         super().__init__()
         self._client = client
         self._compute_name = compute_name

@@ -45,7 +45,7 @@ class Semaphore(BaseLock):
     True
     """
 
-    _timeout: Duration | None = None  # for a semaphore that an earlier release has pickled
+    _unit_timeout: Duration | None = None  # for a semaphore that an earlier release has pickled
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class Semaphore(BaseLock):
         unit = units(name, 1, limit)
         super().__init__()
         self._client = client
-        self._name, self._limit, self._timeout, self._ttl = name, normalize(limit), timeout, ttl
+        self._name, self._limit, self._unit_timeout, self._ttl = name, normalize(limit), timeout, ttl
         self._unit_lock = client.lock(unit, ttl, timeout=timeout)
 
     def __repr__(self) -> str:
@@ -133,7 +133,9 @@ class Semaphore(BaseLock):
         """
         if isinstance(count, bool):
             count, blocking = 1, blocking if count else False
-        timeout = parse_blocking(blocking=blocking, timeout=self._timeout if blocking and timeout == -1 else timeout)
+        timeout = parse_blocking(
+            blocking=blocking, timeout=self._unit_timeout if blocking and timeout == -1 else timeout
+        )
         if not blocking:
             return (
                 await self.try_acquire(

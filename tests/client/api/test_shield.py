@@ -8,6 +8,7 @@ import pytest
 
 import lessor
 from lessor.client.aio import shield
+from lessor.client.shared.acquire_options import AlreadyMarked
 
 from ..loops import run_with_client, until
 from .test_cancelled_work import ENTRY_POINTS, WARNING, default_client  # noqa: F401 - a fixture
@@ -111,6 +112,21 @@ def test_a_cancellation_at_any_step_leaves_the_work_either_done_or_not_begun(sce
         assert begun == ended == list(range(100))
 
     scenario(body)
+
+
+def test_a_duplicate_that_is_cancelled_as_its_answer_arrives_logs_no_failure(caplog):
+    async def main():
+        async def skip(_work):
+            caller.cancel()
+            raise AlreadyMarked
+
+        caller = asyncio.create_task(shield.run_shielded(skip, None, NAME))
+        await asyncio.wait([caller])
+        assert caller.cancelled()
+
+    asyncio.run(main())
+    gc.collect()
+    assert caplog.records == []
 
 
 def test_a_second_cancellation_ends_the_wait_but_not_the_work(scenario):
