@@ -37,7 +37,7 @@ def test_the_url(database_url, worker_id):
 
 
 def start_pytest(folder: Path, endpoints: str) -> "subprocess.Popen[str]":
-    conftest = example("# conftest.py\n", "testrun_uid").text
+    conftest = "".join(example("# conftest.py\n", snippet).text for snippet in ("warehouse", "testrun_uid"))
     for name, text in {"conftest.py": conftest, "shop.py": SHOP, "test_shop.py": TESTS, "pytest.ini": ""}.items():
         (folder / name).write_text(text, encoding="utf-8")
     environment = {name: text for name, text in os.environ.items() if not name.startswith("PYTEST_")}
