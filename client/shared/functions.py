@@ -112,8 +112,9 @@ def check_decorated(function: Callable[..., object], *, allow_async: bool, holds
             f"{_VIEW_ADVICE}"
         )
     if is_async and not allow_async:
-        job = ", or for a job, lessor.aio.singleton" if holds_lease else ""
-        raise BadRequest(f"{name} is not a plain function; for an `async def`, use lessor.aio{job}")
+        raise BadRequest(
+            f"{name} is not a plain function; for an `async def`, use lessor.aio, which has the same calls"
+        )
     if inner is not function and is_generator_function(inner):
         raise BadRequest(f"another decorator hides that {name} is a generator; put lessor's decorator below it")
 

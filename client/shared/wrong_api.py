@@ -11,8 +11,8 @@ class BlockingOnly:
 
         def __aenter__(self) -> NoReturn:
             raise TypeError(
-                "a blocking lock does not support `async with`; in a coroutine, use `async with lessor.aio.lock(...)` "
-                "or a client from `lessor.aio.connect()`"
+                "a blocking lock does not support `async with`; in a coroutine, use the same call from lessor.aio, "
+                "as in `async with lessor.aio.lock(...)`, or a client from `lessor.aio.connect()`"
             )
 
         __aexit__ = __aenter__  # Python requires both methods before it calls either
@@ -23,8 +23,8 @@ class AsyncOnly:
 
         def __enter__(self) -> NoReturn:
             raise TypeError(
-                "an asyncio lock requires `async with`; outside a coroutine, use `with lessor.lock(...)` "
-                "or a client from `lessor.connect()`"
+                "an asyncio lock requires `async with`; outside a coroutine, use the same call from lessor, as in "
+                "`with lessor.lock(...)`, or a client from `lessor.connect()`"
             )
 
         __exit__ = __enter__

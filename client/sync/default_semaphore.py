@@ -3,7 +3,10 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 from ..durations import Duration
+from ..errors import BadRequest
 from ..resources import Name
 from .default_client import default_client
 from .recipes.semaphore import Semaphore
@@ -29,7 +32,8 @@ def semaphore(
     Raises:
         AcquireTimeout, Unavailable, ServiceBusy, NotAllowed: on entry, as for `lessor.lock`.
         LimitDiffers: on entry, if the current holders or waiters gave another `limit`, as they do during a deploy that
-            changes it. Also if you give a `limit` for a semaphore that was created with a command.
+            changes it, unless that also changes the name. Also if you give a `limit` for a semaphore that was
+            created with a command.
         NoSuchSemaphore: on entry, if there is no `limit`, and the semaphore has not been created.
         LeaseLost: on exit, if the unit was lost during the block.
         BadRequest: an argument is invalid.
@@ -37,7 +41,12 @@ def semaphore(
     Like `lessor.lock`, it uses the default client, and connects when it is first acquired. You can create it at
     import time, and share it between threads, tasks and event loops. A function that it decorates can be pickled.
 
-    For a lock's other options, or a name that depends on a function's arguments, pass `lessor.units(name, 1, limit)` to
-    `lessor.lock`.
+    For a lock's other options, use `lessor.lock(lessor.units(name, 1, limit))`. For a name that depends on a
+    function's arguments, use `@lessor.lock(lambda user: lessor.units(("exports", user), 1, limit))`.
     """
+    if isinstance(cast("object", name), int) or callable(name):
+        raise BadRequest(
+            'a semaphore needs a fixed name, as in lessor.semaphore("exports", 3); for one that depends on a '
+            'function\'s arguments, use @lessor.lock(lambda user: lessor.units(("exports", user), 1, 3))'
+        )
     return default_client().semaphore(name, limit, timeout=timeout, ttl=ttl)

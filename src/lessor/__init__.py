@@ -266,7 +266,9 @@ _CLIENT_RECIPES = (
 def _explain_missing(module: str, name: str) -> AttributeError:
     """Return the error for a name that `lessor` or `lessor.aio` lacks."""
     hint = ""
-    if name in _CLIENT_RECIPES.split():
+    if name == "Semaphore":
+        hint = f"; use {module}.semaphore(name, limit)"
+    elif name in _CLIENT_RECIPES.split():
         hint = f"; it is a method of a client, so use {module}.default_client().{name}(...)"
     return AttributeError(f"module {module!r} has no attribute {name!r}{hint}")
 

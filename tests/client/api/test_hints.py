@@ -73,3 +73,15 @@ def test_the_state_of_a_semaphore_can_still_be_constructed():
     assert pickle.loads(pickle.dumps(state)) == replace(state, limit=3) != replace(state, limit=4)
     with pytest.raises(FrozenInstanceError):
         state.limit = 4
+
+
+@pytest.mark.parametrize("api", [lessor, lessor.aio])
+@pytest.mark.parametrize("name", [3, lambda user: user])
+def test_a_semaphore_without_a_fixed_name_shows_both_forms(api, name):
+    with pytest.raises(lessor.BadRequest, match=rf"{api.__name__}\.semaphore\(.*@{api.__name__}\.lock\(lambda"):
+        api.semaphore(name)
+
+
+def test_asyncio_has_no_class_for_a_semaphores_state_and_names_the_function():
+    with pytest.raises(AttributeError, match=r"lessor\.aio\.semaphore\("):
+        _ = lessor.aio.Semaphore
