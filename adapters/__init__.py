@@ -7,6 +7,6 @@ if not TYPE_CHECKING:  # type checkers would accept any attribute of a module th
 
     def __getattr__(name: str) -> object:
         """Import an adapter, and thus its library, on first use."""
-        if name in ("adoption", "django", "sqlalchemy", "tooz"):
+        if name in ("adoption", "celery", "django", "sqlalchemy", "tooz"):
             return import_module(f".{name}", __name__)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,0 +1,10 @@
+"""A base class for Celery tasks that are never queued twice.
+
+`task.py` connects it to Celery, `names.py` decides which calls are equal, and `reservations.py` has the leases.
+"""
+
+from .task import Unique
+
+__all__ = ["Unique"]
+
+Unique.__module__ = __name__

@@ -1,0 +1,174 @@
+"""The leases of a unique task. Nothing here knows Celery.
+
+Each queued or running task has a read lease on its call's `active` name, with the task's ID as the holder. In the
+queue, that is its *reservation*: a detached lease that nothing renews. While it runs, it is part of an ordinary lock,
+which a killed worker cannot keep. That lock begins before the reservation ends, so the name is never free in between.
+
+A sender asks for the write lease, which it gets only if there is no reader, and turns that into its reservation. Every
+reservation also covers a name for the task's ID, so a task cannot have two.
+"""
+
+import logging
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Final, NamedTuple
+
+from ...client.errors import LeaseLost, LessorError, TransactionDeclined
+from ...client.resources import read, write
+from ...client.sync.default_client import default_client
+from ...client.sync.lease import Lease
+from ...client.sync.lock import Lock
+from ...client.views import LeaseView
+from ...core import limits
+from ...core.wire.resources import Mode
+from .names import Call, to_id_path
+
+TTL_S: Final = 30.0
+"""How long a killed worker keeps its task's name, and so does a sender that is killed before it has sent the task."""
+
+REQUEST_TIMEOUT_S: Final = 1.0
+"""How long each step may wait for the service. The sender may be a web request, and a worker has other tasks to run."""
+
+TURN_WAIT_S: Final = 0.25
+"""How long a worker waits for an equal task to end. That is enough for one that has just queued its own successor."""
+
+ATTEMPTS_MAX: Final = 3
+"""How often a sender asks for a name that is refused although no task has it. A lock delay keeps refusing it."""
+
+log = logging.getLogger("lessor.adapters.celery")
+
+
+class Duplicate(Exception):
+    """An equal task is queued or running."""
+
+    def __init__(self, task_id: str) -> None:
+        self.task_id = task_id
+
+
+class Message(NamedTuple):
+    """A task that is about to be sent."""
+
+    call: Call
+    task_id: str
+    reserved_until: float
+    """When its reservation is to end, on the clock of `time.monotonic`."""
+
+    @property
+    def id_path(self) -> tuple[str, ...]:
+        return to_id_path(self.call.task, self.task_id)
+
+    def compute_ttl(self, at_most_s: float = limits.TTL_MS_MAX / 1000) -> float:
+        return max(limits.TTL_MS_MIN / 1000, min(self.reserved_until - time.monotonic(), at_most_s))
+
+
+@contextmanager
+def reserving(message: Message, *, must_send: bool) -> Iterator[None]:
+    """Reserve a task's name while the block sends it. If the service fails or refuses, warn and run the block anyway.
+
+    The reservation gets its full duration only afterwards, so that a sender that is killed in the block keeps equal
+    tasks out for no longer than `TTL_S`.
+
+    Raises:
+        Duplicate: an equal task is queued or running, and `must_send` is not set. The block does not run.
+    """
+    deadline, reservation = time.monotonic() + REQUEST_TIMEOUT_S, None
+    try:
+        reservation = (None if must_send else _reserve_first(message, deadline)) or _reserve_beside(message, deadline)
+    except LessorError as error:
+        text = "sending the task %s[%s] without a reservation, so an equal task may be queued too: %s"
+        log.warning(text, message.call.task, message.task_id, error)
+    try:
+        yield
+    except BaseException:
+        if isinstance(reservation, Lease):  # any other belongs to an earlier message, which will still arrive
+            reservation.release(wait=False)
+        raise
+    if reservation is not None:
+        _extend(message, reservation)
+
+
+def end_reservation(task: str, task_id: str) -> bool:
+    """Release a task's reservation, and return whether it had one."""
+    reservation = _find_reservation(to_id_path(task, task_id), REQUEST_TIMEOUT_S)
+    return reservation is not None and default_client().release(reservation.token, timeout=REQUEST_TIMEOUT_S)
+
+
+def make_run_lock(call: Call, task_id: str) -> Lock:
+    """Return the lock under which a task runs."""
+    return default_client().lock([write(call.running), read(call.active)], TTL_S, timeout=TURN_WAIT_S, holder=task_id)
+
+
+def _reserve_first(message: Message, deadline: float) -> Lease | None:
+    """Reserve a name that no task has, or raise Duplicate. Return None if it has only holders that seem to be dead."""
+    path = message.call.active
+    for _ in range(ATTEMPTS_MAX):
+        if lease := _try_acquire(message, Mode.WRITE, deadline):
+            try:
+                lease.share(timeout=_remaining(deadline))
+            except BaseException:
+                lease.release(wait=False)  # as a write lease, it would keep the task's own worker out
+                raise
+            return lease
+        if not (views := _list_claims(path, _remaining(deadline))):
+            continue  # the other task has just ended
+        # A killed run keeps its lease for a TTL, but must not swallow the calls that arrive meanwhile.
+        if alive := [view for view in views if not view.orphaned and view.unresponsive_for is None]:
+            raise Duplicate(alive[0].holder)
+        break
+    return None
+
+
+def _reserve_beside(message: Message, deadline: float) -> Lease | LeaseView | None:
+    """Reserve a name whatever other tasks have it. If this task already has a reservation, return that."""
+    if lease := _try_acquire(message, Mode.READ, deadline):
+        return lease
+    if (earlier := _find_reservation(message.id_path, _remaining(deadline))) is not None:
+        # If a failure has left it a write lease, it keeps the task from running, so it must be left to expire.
+        return None if write(message.call.active) in earlier.resources else earlier
+    return default_client().acquire(  # another sender is about to share the name
+        [read(message.call.active), write(message.id_path)],
+        message.compute_ttl(TTL_S),
+        timeout=_remaining(deadline),
+        holder=message.task_id,
+        detached=True,
+        auto_renew=False,
+    )
+
+
+def _try_acquire(message: Message, mode: Mode, deadline: float) -> Lease | None:
+    return default_client().try_acquire(
+        [(write if mode is Mode.WRITE else read)(message.call.active), write(message.id_path)],
+        message.compute_ttl(TTL_S),
+        timeout=_remaining(deadline),
+        holder=message.task_id,
+        detached=True,
+        auto_renew=False,
+    )
+
+
+def _extend(message: Message, reservation: Lease | LeaseView) -> None:
+    client, ttl = default_client(), message.compute_ttl()
+    try:
+        with suppress(LeaseLost, TransactionDeclined):  # the task has already started
+            if isinstance(reservation, Lease):
+                reservation.renew(ttl, timeout=REQUEST_TIMEOUT_S)
+            else:
+                client.transact(client.transaction().renew(reservation.token, ttl), timeout=REQUEST_TIMEOUT_S)
+    except LessorError as error:
+        text = "the reservation of the task %s[%s] was not extended to %.0f s, so it may end while that is queued: %s"
+        log.warning(text, message.call.task, message.task_id, ttl, error)
+
+
+def _find_reservation(id_path: tuple[str, ...], timeout: float) -> LeaseView | None:
+    return next((view for view in _list_claims(id_path, timeout) if not view.waiting), None)
+
+
+def _list_claims(path: tuple[str, ...], timeout: float) -> list[LeaseView]:
+    """Return the holders and waiters of exactly this name. One that has locked a parent of it is no task."""
+    views = default_client().describe(path, timeout=timeout)
+    return [view for view in views if path in [resource.path for resource in view.resources]]
+
+
+def _remaining(deadline: float) -> float:
+    return max(0.001, deadline - time.monotonic())  # the client takes no timeout of 0 for a response

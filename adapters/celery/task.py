@@ -1,0 +1,200 @@
+"""Hooks into Celery where a task is sent, run, revoked or failed."""
+
+import datetime as dt
+import functools
+import inspect
+import random
+import time
+import uuid
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import nullcontext
+from contextvars import ContextVar
+from typing import Any, Final, NoReturn, Self
+
+from celery import Task, signals
+from celery.exceptions import Reject, Retry
+
+from ...client.durations import Duration, ttl_to_milliseconds
+from ...client.errors import AcquireTimeout, KeyRefused, LessorError, ServiceBusy, Unavailable
+from .names import Call, identify_call, select_parameters
+from .reservations import Duplicate, Message, end_reservation, log, make_run_lock, reserving
+
+PUT_BACK_S: Final = 5.0
+"""The average delay of a task that must wait. Each one varies by half of this, so that they do not return together."""
+
+_AWAITED: Final = ("chain", "chord", "group_id")
+"""The options of a task whose end something else waits for, apart from its callbacks."""
+
+_running: Final[ContextVar[frozenset[str]]] = ContextVar("lessor_running_tasks", default=frozenset())
+"""The IDs of the tasks that the caller is inside. Celery's request does not show a direct call from the same task."""
+
+
+class Unique(Task):
+    """A Celery task that is not sent while an equal one is queued, running or waiting for a retry.
+
+    ```py
+    @app.task(base=Unique)
+    def export(store): ...
+    ```
+
+    Attributes:
+        unique_on: the names of the arguments that decide whether two calls are equal. By default, all of them do. They
+            must be JSON, as kombu encodes it.
+        unique_for: how long a message that is never delivered keeps equal tasks out, counted from when it is due. It
+            should be longer than a task waits in the queue. With the time until it is due, it counts for at most a
+            week, which is the longest that a lease can last.
+
+    A duplicate call of `delay` or `apply_async` returns the other task's `AsyncResult`. But whatever somebody waits
+    for is always sent: a retry, a member of a chain, group or chord, a call with its own `task_id` or with callbacks,
+    and a task's own successor.
+
+    Equal tasks never run at the same time, even if `send_task` sent them. One that must wait goes back to the queue for
+    about five seconds, and uses up none of its retries. So does every task during an outage of lessor, or while a quota
+    is full. KeyRefused, NotAllowed, NoSuchNamespace and BadRequest fail the task instead. An outage that outlasts the
+    lock of a running task fails it with LeaseLost once it has returned.
+
+    If lessor does not respond within a second, or refuses the reservation, the sender logs a warning and sends the
+    task. A direct call, eager mode, `map`, `starmap` and `chunks` run the function without lessor.
+
+    It uses the default client, so the senders and the workers need the same LESSOR_ENDPOINTS or `lessor.configure`.
+    """
+
+    unique_on: Collection[str] | None = None
+    unique_for: Duration = 3600.0
+
+    __signature: inspect.Signature
+
+    def __new__(cls, *_: Any, **__: Any) -> Self:
+        """Wrap `run`, as Flask's base class replaces `__call__`. Do so here, as tasks rarely call `super().__init__`."""
+        task: Self = super().__new__(cls)
+        run = task.run
+
+        @functools.wraps(run)
+        def wrapper(*args: Any, **kwargs: Any) -> Any:
+            return task.__run(run, args, kwargs)
+
+        task.run, task.__signature = wrapper, inspect.signature(run)
+        select_parameters(cls.name or cls.__name__, task.__signature, task.unique_on)  # a worker must not even start
+        task.__get_unique_for_s()
+        return task
+
+    def apply_async(
+        self,
+        args: Sequence[Any] | None = None,
+        kwargs: Mapping[str, Any] | None = None,
+        task_id: str | None = None,
+        producer: Any = None,
+        link: Any = None,
+        link_error: Any = None,
+        shadow: str | None = None,
+        **options: Any,
+    ) -> Any:
+        """Send the task, unless an equal one is queued or running. Return the result of whichever will do the work.
+
+        Raises:
+            BadRequest: an argument cannot be compared, or `unique_on` or `unique_for` is invalid. Nothing was sent.
+        """
+        options |= {"producer": producer, "link": link, "link_error": link_error, "shadow": shadow}
+        if self.app.conf.task_always_eager:
+            return super().apply_async(args, kwargs, task_id=task_id, **options)
+        call = self.__identify(args, kwargs)
+        must_send = any([task_id, link, link_error, *map(options.get, _AWAITED)]) or self.__is_successor(call)
+        task_id = task_id or str(uuid.uuid4())
+        try:
+            with reserving(self.__describe_message(call, task_id, options), must_send=must_send):
+                return super().apply_async(args, kwargs, task_id=task_id, **options)
+        except Duplicate as duplicate:
+            log.info("did not send %s, because the equal task %s is queued or running", self.name, duplicate.task_id)
+            result = self.AsyncResult(duplicate.task_id)
+            result.ignored = options.get("ignore_result", self.ignore_result)  # or `get` would wait forever
+            return result
+
+    def __run(self, run: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        if not _is_delivered(self.request) or (task_id := str(self.request.id)) in _running.get():
+            return run(*args, **kwargs)
+        call, has_started = self.__identify(args, kwargs), False
+        while True:
+            try:
+                with make_run_lock(call, task_id):
+                    end_reservation(self.name, task_id)
+                    has_started, outer = True, _running.set(_running.get() | {task_id})
+                    try:
+                        return run(*args, **kwargs)
+                    finally:
+                        _running.reset(outer)
+            except (AcquireTimeout, Unavailable, ServiceBusy) as error:
+                if has_started or isinstance(error, KeyRefused):
+                    raise
+                # If reservations have filled a quota, no task can take its lock until it gives up its own.
+                if not (isinstance(error, ServiceBusy) and _try_end_reservation(self.name, task_id)):
+                    self.__put_back(call, task_id, error)
+
+    def __put_back(self, call: Call, task_id: str, cause: LessorError) -> NoReturn:
+        """Send the running task again, as `retry` does, but without counting that as a retry."""
+        delay_s = round(PUT_BACK_S * random.uniform(0.5, 1.5), 2)  # noqa: S311 - only a jitter
+        signature = self.signature_from_request(countdown=delay_s)
+        message = self.__describe_message(call, task_id, signature.options)
+        is_contended = isinstance(cause, AcquireTimeout) and not cause.indefinite  # or a request would fail too
+        try:
+            with reserving(message, must_send=True) if is_contended else nullcontext():
+                super().apply_async(signature.args, signature.kwargs, **signature.options)
+        except Exception as error:
+            if self.acks_late:  # the broker still has the message
+                raise Reject(error, requeue=True) from error
+            raise
+        raise Retry(exc=cause, when=delay_s) from None
+
+    def __identify(self, args: Sequence[Any] | None, kwargs: Mapping[str, Any] | None) -> Call:
+        return identify_call(self.name, self.__signature, self.unique_on, args or (), kwargs or {})
+
+    def __is_successor(self, call: Call) -> bool:
+        """Return whether the caller is an equal task, whose own lock would otherwise make this call a duplicate."""
+        request = self.request
+        return _is_delivered(request) and call == self.__identify(request.args, request.kwargs)
+
+    def __describe_message(self, call: Call, task_id: object, options: Mapping[str, Any]) -> Message:
+        seconds = max(0.0, _to_delay(options.get("countdown") or options.get("eta") or 0)) + self.__get_unique_for_s()
+        if (expires := options.get("expires", self.expires)) is not None:
+            seconds = min(seconds, _to_delay(expires))
+        return Message(call, str(task_id), time.monotonic() + seconds)
+
+    def __get_unique_for_s(self) -> float:
+        return ttl_to_milliseconds(self.unique_for, f"unique_for of the task {self.name or type(self).__name__}") / 1000
+
+
+def _is_delivered(request: Any) -> bool:
+    """Return whether a request has come from the broker."""
+    return not (request.called_directly or request.is_eager)
+
+
+def _to_delay(when: float | str | dt.datetime) -> float:
+    """Return the seconds until a time in any form that Celery takes. Its workers read a naive one as UTC."""
+    if isinstance(when, str):
+        when = dt.datetime.fromisoformat(when)
+    if not isinstance(when, dt.datetime):
+        return float(when)
+    return (when if when.tzinfo else when.replace(tzinfo=dt.UTC)).timestamp() - time.time()
+
+
+def _try_end_reservation(task: str, task_id: str) -> bool:
+    try:
+        return end_reservation(task, task_id)
+    except LessorError as error:
+        log.warning("the task %s[%s] may keep its reservation until `unique_for` has passed: %s", task, task_id, error)
+        return False
+
+
+def _on_revoked(sender: object, request: Any, **_: object) -> None:
+    """End the reservation of a task that a worker has discarded, because it was revoked or has expired."""
+    if isinstance(sender, Unique):
+        _try_end_reservation(sender.name, str(request.id))
+
+
+def _on_failure(sender: object, task_id: object, **_: object) -> None:
+    """End the reservation of a task that has failed before it took its lock, as in `before_start`."""
+    if isinstance(sender, Unique) and not sender.request.is_eager:
+        _try_end_reservation(sender.name, str(task_id))
+
+
+signals.task_revoked.connect(_on_revoked)
+signals.task_failure.connect(_on_failure)
