@@ -65,7 +65,7 @@ class Unique(Task):
     __signature: inspect.Signature
 
     def __new__(cls, *_: Any, **__: Any) -> Self:
-        """Wrap `run`, as Flask's base class replaces `__call__`. Do so here, as tasks rarely call `super().__init__`."""
+        """Wrap `run`, since Flask's base class replaces `__call__`, and a subclass may replace `__init__`."""
         task: Self = super().__new__(cls)
         run = task.run
 
