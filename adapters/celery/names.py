@@ -8,6 +8,7 @@ import hashlib
 import inspect
 import json
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from kombu.utils.json import dumps as encode_json
@@ -66,18 +67,32 @@ def identify_call(
     try:
         call = signature.bind(*args, **kwargs)
     except TypeError as error:
-        raise TypeError(f"the arguments do not fit the task {task}: {error}") from None
+        if unique_on is not None:
+            raise TypeError(
+                f"the arguments do not fit the task {task}, so unique_on cannot find its own: {error}; if a decorator "
+                "supplies a parameter, give that a default, and let the decorator pass it by keyword"
+            ) from None
+        # A decorator may supply the others. If the call is simply wrong, Celery reports that.
+        return _hash(task, {"*": _to_json(task, "*args", args), "**": _to_json(task, "**kwargs", kwargs)})
+    values = {name: _to_json(task, name, value) for name, value in call.arguments.items() if name in names}
     call.apply_defaults()
-    values = {name: _to_json(task, name, call.arguments[name]) for name in names}
+    for name in set(names) - values.keys():
+        with suppress(BadRequest):  # such a default is the same in every call that leaves it out
+            values[name] = _to_json(task, name, call.arguments[name])
+    return _hash(task, values)
+
+
+def _hash(task: str, values: Mapping[str, object]) -> Call:
     text = json.dumps(values, sort_keys=True, separators=(",", ":"))
     return Call(task, hashlib.sha256(text.encode()).hexdigest()[:DIGEST_LENGTH])
 
 
-def _to_json(task: str, name: str, value: object) -> object:
+def _to_json(task: str, name: str, value: Any) -> object:
     """Return an argument as plain JSON, so that the sender's tuple equals the list that the worker receives."""
-    if hasattr(type(value), "model_dump"):  # with `pydantic=True`, Celery sends a model as this dict
-        value = value.model_dump(mode="json")  # type: ignore[attr-defined]
     try:
+        # With `pydantic=True`, Celery sends a model as its dump. One that masks or omits a field cannot stand for it.
+        if hasattr(type(value), "model_dump") and value.model_validate(dump := value.model_dump(mode="json")) == value:
+            value = dump
         return json.loads(encode_json(value))  # type: ignore[no-untyped-call]
     except (TypeError, ValueError, RecursionError) as error:
         raise BadRequest(

@@ -1,4 +1,4 @@
-"""Hooks into Celery where a task is sent, run, revoked or failed."""
+"""Hooks into Celery where a task is sent, run or discarded."""
 
 import datetime as dt
 import functools
@@ -9,6 +9,7 @@ import uuid
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import nullcontext
 from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import Any, Final, NoReturn, Self
 
 from celery import Task, signals
@@ -17,6 +18,7 @@ from celery.exceptions import Reject, Retry
 from ...client.durations import Duration, ttl_to_milliseconds
 from ...client.errors import AcquireTimeout, KeyRefused, LessorError, ServiceBusy, Unavailable
 from .names import Call, identify_call, select_parameters
+from .outage import Outage
 from .reservations import Duplicate, Message, end_reservation, log, make_run_lock, reserving
 
 PUT_BACK_S: Final = 5.0
@@ -25,8 +27,26 @@ PUT_BACK_S: Final = 5.0
 _AWAITED: Final = ("chain", "chord", "group_id")
 """The options of a task whose end something else waits for, apart from its callbacks."""
 
-_running: Final[ContextVar[frozenset[str]]] = ContextVar("lessor_running_tasks", default=frozenset())
-"""The IDs of the tasks that the caller is inside. Celery's request does not show a direct call from the same task."""
+
+@dataclass
+class _Delivery:
+    """A message that a worker is handling.
+
+    Attributes:
+        call: its call, as it was before the task could change its arguments.
+        is_running: the task is under its lock. Celery's request would not show a direct call from the same task.
+        is_settled: its reservation has ended, or has passed on to another message with the same ID.
+    """
+
+    task_id: str
+    call: Call | None = None
+    is_running: bool = False
+    is_settled: bool = False
+
+
+_delivery: Final[ContextVar[_Delivery | None]] = ContextVar("lessor_celery_delivery", default=None)
+
+_outage: Final = Outage()
 
 
 class Unique(Task):
@@ -46,7 +66,8 @@ class Unique(Task):
 
     A duplicate call of `delay` or `apply_async` returns the other task's `AsyncResult`. But whatever somebody waits
     for is always sent: a retry, a member of a chain, group or chord, a call with its own `task_id` or with callbacks,
-    and a task's own successor.
+    and a task's own successor, unless that is sent from another thread. A sender that fails to publish its task may
+    already have given its ID to a concurrent duplicate.
 
     Equal tasks never run at the same time, even if `send_task` sent them. One that must wait goes back to the queue for
     about five seconds, and uses up none of its retries. So does every task during an outage of lessor, or while a quota
@@ -55,6 +76,9 @@ class Unique(Task):
 
     If lessor does not respond within a second, or refuses the reservation, the sender logs a warning and sends the
     task. A direct call, eager mode, `map`, `starmap` and `chunks` run the function without lessor.
+
+    Set `serializer` on the task, not on a call, because a task that is put back is encoded again. A decorator that
+    supplies a parameter must pass it by keyword, or `unique_on` looks at the wrong argument.
 
     It uses the default client, so the senders and the workers need the same LESSOR_ENDPOINTS or `lessor.configure`.
     """
@@ -95,38 +119,47 @@ class Unique(Task):
             BadRequest: an argument cannot be compared, or `unique_on` or `unique_for` is invalid. Nothing was sent.
         """
         options |= {"producer": producer, "link": link, "link_error": link_error, "shadow": shadow}
-        if self.app.conf.task_always_eager:
+        if self.app.conf.task_always_eager or not _is_unique(self):
             return super().apply_async(args, kwargs, task_id=task_id, **options)
-        call = self.__identify(args, kwargs)
-        must_send = any([task_id, link, link_error, *map(options.get, _AWAITED)]) or self.__is_successor(call)
+        call, caller = self.__identify(args, kwargs), _delivery.get()
+        is_successor = caller is not None and caller.call == call  # its caller's lock would make it a duplicate
+        must_send = is_successor or any([task_id, link, link_error, *map(options.get, _AWAITED)])
         task_id = task_id or str(uuid.uuid4())
         try:
             with reserving(self.__describe_message(call, task_id, options), must_send=must_send):
-                return super().apply_async(args, kwargs, task_id=task_id, **options)
+                result = super().apply_async(args, kwargs, task_id=task_id, **options)
         except Duplicate as duplicate:
             log.info("did not send %s, because the equal task %s is queued or running", self.name, duplicate.task_id)
             result = self.AsyncResult(duplicate.task_id)
             result.ignored = options.get("ignore_result", self.ignore_result)  # or `get` would wait forever
-            return result
+        else:
+            if caller is not None and caller.task_id == task_id:  # as in a retry
+                caller.is_settled = True
+        return result
 
     def __run(self, run: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        if not _is_delivered(self.request) or (task_id := str(self.request.id)) in _running.get():
+        delivery = _delivery.get() or _Delivery(str(self.request.id))
+        if not (_is_unique(self) and _is_delivered(self.request)) or delivery.is_running:
             return run(*args, **kwargs)
-        call, has_started = self.__identify(args, kwargs), False
+        delivery.call = call = self.__identify(args, kwargs)
+        task_id, has_started = delivery.task_id, False
         while True:
             try:
+                _outage.check()
                 with make_run_lock(call, task_id):
                     end_reservation(self.name, task_id)
-                    has_started, outer = True, _running.set(_running.get() | {task_id})
+                    has_started = delivery.is_running = delivery.is_settled = True
                     try:
                         return run(*args, **kwargs)
                     finally:
-                        _running.reset(outer)
+                        delivery.is_running = False
             except (AcquireTimeout, Unavailable, ServiceBusy) as error:
                 if has_started or isinstance(error, KeyRefused):
                     raise
+                _outage.note(error)
                 # If reservations have filled a quota, no task can take its lock until it gives up its own.
                 if not (isinstance(error, ServiceBusy) and _try_end_reservation(self.name, task_id)):
+                    delivery.is_settled = True
                     self.__put_back(call, task_id, error)
 
     def __put_back(self, call: Call, task_id: str, cause: LessorError) -> NoReturn:
@@ -147,11 +180,6 @@ class Unique(Task):
     def __identify(self, args: Sequence[Any] | None, kwargs: Mapping[str, Any] | None) -> Call:
         return identify_call(self.name, self.__signature, self.unique_on, args or (), kwargs or {})
 
-    def __is_successor(self, call: Call) -> bool:
-        """Return whether the caller is an equal task, whose own lock would otherwise make this call a duplicate."""
-        request = self.request
-        return _is_delivered(request) and call == self.__identify(request.args, request.kwargs)
-
     def __describe_message(self, call: Call, task_id: object, options: Mapping[str, Any]) -> Message:
         seconds = max(0.0, _to_delay(options.get("countdown") or options.get("eta") or 0)) + self.__get_unique_for_s()
         if (expires := options.get("expires", self.expires)) is not None:
@@ -160,6 +188,11 @@ class Unique(Task):
 
     def __get_unique_for_s(self) -> float:
         return ttl_to_milliseconds(self.unique_for, f"unique_for of the task {self.name or type(self).__name__}") / 1000
+
+
+def _is_unique(task: Any) -> bool:
+    """Return whether a task is ours. As an application's `task_cls`, this class is also the base of Celery's own."""
+    return isinstance(task, Unique) and not task.name.startswith("celery.")
 
 
 def _is_delivered(request: Any) -> bool:
@@ -178,23 +211,45 @@ def _to_delay(when: float | str | dt.datetime) -> float:
 
 def _try_end_reservation(task: str, task_id: str) -> bool:
     try:
+        _outage.check()
         return end_reservation(task, task_id)
     except LessorError as error:
+        _outage.note(error)
         log.warning("the task %s[%s] may keep its reservation until `unique_for` has passed: %s", task, task_id, error)
         return False
 
 
-def _on_revoked(sender: object, request: Any, **_: object) -> None:
-    """End the reservation of a task that a worker has discarded, because it was revoked or has expired."""
-    if isinstance(sender, Unique):
-        _try_end_reservation(sender.name, str(request.id))
+def _on_prerun(sender: Any, task_id: object, **_: object) -> None:
+    if _is_unique(sender) and _is_delivered(sender.request):
+        _delivery.set(_Delivery(str(task_id)))
 
 
-def _on_failure(sender: object, task_id: object, **_: object) -> None:
-    """End the reservation of a task that has failed before it took its lock, as in `before_start`."""
-    if isinstance(sender, Unique) and not sender.request.is_eager:
+def _on_postrun(sender: Any, **_: object) -> None:
+    """End the reservation of a task that never took its lock, as when `before_start` or `__call__` has skipped it."""
+    if _is_unique(sender) and _is_delivered(sender.request) and (delivery := _delivery.get()) is not None:
+        _delivery.set(None)
+        if not delivery.is_settled:
+            _try_end_reservation(sender.name, delivery.task_id)
+
+
+def _on_failure(sender: Any, task_id: object, **_: object) -> None:
+    """End the reservation of a task whose process has died before it took its lock, or that was not put back."""
+    if _is_unique(sender) and not sender.request.is_eager:
         _try_end_reservation(sender.name, str(task_id))
 
 
-signals.task_revoked.connect(_on_revoked)
+def _on_revoked(sender: Any, request: Any, *, expired: bool = False, **_: object) -> None:
+    if _is_unique(sender) and not expired:  # a reservation ends with its task's expiry
+        _try_end_reservation(sender.name, str(request.id))
+
+
+def _on_unknown(name: object, **details: object) -> None:
+    """End the reservation of a task that this worker discards, because it is older than the sender."""
+    _try_end_reservation(str(name), str(details.get("id")))
+
+
+signals.task_prerun.connect(_on_prerun)
+signals.task_postrun.connect(_on_postrun)
 signals.task_failure.connect(_on_failure)
+signals.task_revoked.connect(_on_revoked)
+signals.task_unknown.connect(_on_unknown)

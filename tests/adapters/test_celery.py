@@ -1,6 +1,7 @@
 """`Unique` against a real node, with Celery's own tracer and a broker in memory. tests/frameworks has real workers."""
 
 import datetime as dt
+import functools
 import subprocess
 import sys
 import time
@@ -22,8 +23,9 @@ celery = pytest.importorskip("celery")
 from celery import chain, group, signals  # noqa: E402 - after the skip
 from celery.app.task import Context  # noqa: E402
 from celery.app.trace import build_tracer  # noqa: E402
+from celery.exceptions import Ignore  # noqa: E402
 
-from lessor.adapters.celery import Unique, reservations  # noqa: E402
+from lessor.adapters.celery import Unique, outage, reservations  # noqa: E402
 
 HOUR = 3600
 
@@ -80,6 +82,7 @@ def site(namespace_url, monkeypatch):
     monkeypatch.setattr(reservations, "REQUEST_TIMEOUT_S", 60)
     monkeypatch.setattr(reservations, "TTL_S", 600)
     monkeypatch.setattr(reservations, "TURN_WAIT_S", 0)
+    monkeypatch.setattr("lessor.adapters.celery.task._outage", outage.Outage())
     lessor.configure(namespace_url)
     with (
         lessor.connect(namespace_url) as client,
@@ -121,6 +124,16 @@ def test_a_call_during_the_run_is_a_duplicate_unless_it_is_the_successor(site):
     site.deliver()
     assert (ids[0] == ids[1] != ids[2], site.holders()) == (True, [ids[2]])
     assert (site.deliver()[0], site.holders()) == ("SUCCESS", [])
+
+
+def test_a_successor_is_sent_although_its_task_has_changed_its_arguments(site):
+    def export(options):
+        if not site.runs:
+            site.runs.append(task.delay({"store": options.pop("store")}).id)
+
+    task = site.define(export)
+    task.delay({"store": "north"})
+    assert (site.deliver()[0], site.count(), site.holders()) == ("SUCCESS", 1, site.runs)
 
 
 @pytest.mark.parametrize(("unique_on", "count"), [(None, 3), (["store"], 2), (("pages",), 2), ([], 1)])
@@ -278,6 +291,39 @@ def test_an_argument_that_cannot_be_compared_is_named_unless_it_does_not_count(s
     assert site.count() == 1
 
 
+def test_a_default_need_not_be_json(site):
+    def export(store, age=dt.timedelta(days=1)):
+        pass
+
+    task = site.define(export)
+    assert task.delay("north").id == task.delay("north").id != task.delay("north", None).id
+
+
+def test_a_decorator_may_supply_an_argument(site):
+    def export(session, store):
+        return session, store
+
+    task = site.define(functools.wraps(export)(lambda *args: export("a session", *args)))
+    assert task.delay("north").id == task.delay("north").id != task.delay("south").id
+    assert site.deliver() == ("SUCCESS", ("a session", "north"))
+    with pytest.raises(TypeError, match="decorator"):
+        site.define(task.__wrapped__, name="other", unique_on=["store"]).delay("north")
+
+
+def test_a_model_counts_as_its_dump_only_if_that_loses_nothing(site):
+    pydantic = pytest.importorskip("pydantic")
+    site.app.conf.task_serializer = "pickle"
+    export, store = site.define(), pydantic.create_model("Store", name=(str, ...))(name="north")
+    assert export.delay({"name": "north"}).id == export.delay(store).id
+    with pytest.raises(lessor.BadRequest, match="argument 'store'"):
+        export.delay(pydantic.create_model("Login", name=(pydantic.SecretStr, ...))(name="ada"))
+
+
+def test_celerys_own_tasks_are_not_unique(site):
+    builtin = site.define(name="celery.builtin")
+    assert (builtin.delay("north").id != builtin.delay("north").id, site.holders()) == (True, [])
+
+
 @pytest.mark.slow
 def test_importing_lessor_does_not_import_celery():
     program = "import sys, lessor, lessor.adapters; lessor.lock('x'); assert 'celery' not in sys.modules"
@@ -327,7 +373,35 @@ def test_a_failure_frees_the_name_and_is_not_put_back(site, error, place):
 def test_a_worker_that_discards_a_task_frees_its_name(site):
     export = site.define()
     signals.task_revoked.send(export, request=Context(id=export.delay("north").id))
+    signals.task_unknown.send(None, name="export", id=export.delay("south").id)
+    signals.task_failure.send(export, task_id=export.delay("west").id)  # as the parent of a dead process does
     assert site.holders() == []
+
+
+@pytest.mark.parametrize(
+    ("hook", "is_queued"),
+    [
+        ({"before_start": Mock(side_effect=Ignore)}, False),
+        ({"__call__": lambda *_: "cached"}, False),
+        ({"before_start": lambda self, *_: self.retry()}, True),
+    ],
+    ids=["ignored", "not called", "retried"],
+)
+def test_a_task_that_is_skipped_keeps_its_name_only_if_it_is_queued_again(site, hook, is_queued):
+    result = site.define(**hook).delay("north")
+    site.deliver()
+    assert (site.runs, site.holders()) == ([], [result.id] * is_queued)
+
+
+def test_a_worker_makes_no_request_just_after_one_has_had_no_response(site, monkeypatch):
+    monkeypatch.setattr(outage, "PAUSE_S", HOUR)
+    export = site.define()
+    ids = [export.delay(store).id for store in range(3)]
+    down = Mock(side_effect=lessor.Unavailable("down", indefinite=False))
+    monkeypatch.setattr(reservations, "default_client", down)
+    assert [site.deliver()[0] for _ in ids] == ["RETRY"] * 3
+    signals.task_revoked.send(export, request=Context(id=ids[0]))
+    assert (down.call_count, site.count()) == (1, 3)
 
 
 def test_a_worker_whose_code_has_another_default_still_ends_the_reservation(site):
