@@ -64,6 +64,7 @@ MODULES = {
     "lessor.fencing": "Fencing",
     "lessor.adapters.django": "Django",
     "lessor.adapters.sqlalchemy": "SQLAlchemy",
+    "lessor.adapters.celery": "Celery",
     "lessor.store": "Stores",
     "lessor.testing": "Testing",
 }

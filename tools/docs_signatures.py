@@ -4,7 +4,7 @@ import inspect
 import re
 from pathlib import Path
 from pkgutil import resolve_name
-from typing import Any, Protocol
+from typing import Any
 
 import lessor.aio
 
@@ -23,6 +23,7 @@ NAMES = (
     "spread",
     "adapters.django.locked_transaction",
     "adapters.sqlalchemy.lock_transaction",
+    "adapters.celery.Unique",
     "configure",
     "Client",
     "Client.acquire",
@@ -36,6 +37,8 @@ NAMES = (
     "store.KeyValueStore",
 )
 """The common calls, and the other objects that the manual links to."""
+
+BASE_CLASSES = ("adapters.celery.Unique", "store.KeyValueStore")
 
 
 def list_parameters(target: Any) -> list[str]:
@@ -51,7 +54,7 @@ def list_parameters(target: Any) -> list[str]:
 def render_row(name: str) -> str:
     """Describe an object, together with the function of the same name in `lessor.aio`, if there is one."""
     target = resolve_name(f"lessor:{name}" if name[0].isupper() else f"lessor.{name}")
-    if isinstance(target, property) or Protocol in getattr(target, "__bases__", ()):  # neither can be called
+    if isinstance(target, property) or name in BASE_CLASSES:  # users call neither
         summary = (inspect.getdoc(target) or "").partition("\n")[0].removesuffix(".")
         return f"| `lessor.{name}` | {summary} |\n"
     parameters = list_parameters(target)

@@ -22,7 +22,7 @@ from ..web.test_following import read_messages
 
 RECORD = Path(__file__).with_name("names.txt")
 
-MODULES = "aio recipes fencing store testing web adapters.django adapters.sqlalchemy".split()
+MODULES = "aio recipes fencing store testing web adapters.celery adapters.django adapters.sqlalchemy".split()
 JSON_COMMANDS = "status,ls,show x,sessions,namespaces,semaphores,pins,register ls,member list,ls --work".split(",")
 JSON_ROUTES = "leases name?name=x nodes overview sessions semaphores namespaces work?name=job".split()
 
