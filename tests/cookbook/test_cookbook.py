@@ -7,6 +7,7 @@ import pytest
 
 from ..docs.manual import PAGES, example
 from ..frameworks.recipe import COOKBOOK
+from ..support.children import read_program
 from ..support.waiting import until
 from .harness import MINUTE_S, POLL_S, REQUEST_WAIT_S, Recipe, Site, go_through_failures, running
 from .promises import (
@@ -37,7 +38,13 @@ WEBHOOKS_PY = "import shop\n" + WEBHOOK.text.partition('return "handled"')[0] + 
 AREAS = {
     "jobs": [
         Recipe("A Celery task that must not overlap", "celery", [never_overlaps], threads=2, page=CELERY),
-        Recipe("A job that is unique from enqueue to finish", "unique", [one_job_per_key], page=CELERY),
+        Recipe(
+            "A task that is never queued twice",
+            "unique",
+            [one_job_per_key],
+            page=CELERY,
+            files={"exports.py": read_program(__file__, "exports.py")},  # the recipe that `Unique` has replaced
+        ),
         Recipe(
             "A debounce that never misses the last event", "debounce", [never_overlaps, debounced], 1.0, page=CELERY
         ),

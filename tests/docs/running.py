@@ -20,6 +20,7 @@ from .manual import Example
 RUN_ELSEWHERE = (
     "import psycopg",  # test_examples.py, with PostgreSQL
     "    export()",  # test_migrating.py
+    "export.delay(",  # tests/frameworks/test_celery.py
     'print("fencing token:"',  # the quick starts, which use a local directory; see test_first_lock.py
     "sys.argv",  # tests/transport/test_feed_docs.py
     "def test_",  # tests/testing/test_pytest_plugin.py

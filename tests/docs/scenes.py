@@ -85,6 +85,24 @@ def held_lock(terminal: Terminal) -> Embedded:
     return node
 
 
+def queued_celery_task(terminal: Terminal) -> None:
+    from celery import Celery
+
+    from lessor.adapters.celery import Unique, reservations
+
+    server(terminal)
+    with connect() as client, Celery(broker="memory://", set_as_current=False, fixups=[]) as app:
+        terminal.monkeypatch.setattr(reservations, "default_client", lambda: client)
+        terminal.monkeypatch.setattr(reservations, "REQUEST_TIMEOUT_S", 60)
+
+        @app.task(name="exports.export", base=Unique, shared=False)
+        def export(store: str) -> None:
+            pass
+
+        terminal.stand_ins["2b0fc343-25a3-4a28-ba6c-34fd36c599a0"] = export.delay("north").id
+        terminal.stand_ins["1799064093564001"] = str(client.leases()[0].token)
+
+
 def backup(terminal: Terminal) -> Embedded:
     node = server(terminal)
     run("lessor backup monday.lessor")

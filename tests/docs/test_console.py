@@ -30,6 +30,7 @@ SCENES: dict[str, Scene] = {
     "$ lessor ls --work": scenes.work,
     "$ lessor show feeds": scenes.work,
     "$ lessor ls --search shards": scenes.shards,
+    "$ lessor ls --search exports": scenes.queued_celery_task,
     "$ lessor ls\n": scenes.queue,
     "$ lessor show nightly-report": scenes.queue,
     "$ lessor lock daily-report": scenes.new_job,

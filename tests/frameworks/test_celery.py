@@ -1,4 +1,4 @@
-"""Runs the documented Celery recipe."""
+"""Runs the examples of the page for Celery, and a recipe that it used to have."""
 
 import os
 import signal
@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from ..docs.manual import example
+from ..support.project import ROOT
 from ..support.waiting import until
 from .recipe import SOON_S, VICTIM_TTL_S, Recipe, speed_up, with_ttl
 
@@ -14,6 +15,7 @@ pytestmark = pytest.mark.deep
 
 WORKER = "celery -A tasks worker --loglevel INFO"
 BEAT = "lessor lock celery-beat --ttl 10s -- celery -A tasks beat"
+LIMITED_WORKER = "celery -A tasks worker --queues geocoder --hostname geocoder@%h"
 CALL = """celery -A tasks call tasks.import_day --args '["2027-01-31"]'"""
 
 SETTINGS = """
@@ -25,6 +27,56 @@ broker_transport_options = {"data_folder_in": folder, "data_folder_out": folder,
 worker_concurrency = worker_prefetch_multiplier = 1
 """
 
+PATIENT_UNIQUE = """
+from lessor.adapters.celery import reservations
+
+reservations.REQUEST_TIMEOUT_S = 60  # after a stall, a sender would send its task unchecked
+"""
+
+FLASK_APP = """
+from celery import Celery, Task
+from flask import Flask, current_app
+
+def celery_init_app(flask_app):  # as in Flask's guide
+    class FlaskTask(Task):
+        def __call__(self, *args, **kwargs):
+            with flask_app.app_context():
+                return self.run(*args, **kwargs)
+
+    return Celery(task_cls=FlaskTask)
+
+app = celery_init_app(Flask("shop"))
+
+def use_the_framework(task):
+    assert current_app.name == "shop"
+"""
+
+DJANGO_APP = """
+import os
+from celery import Celery
+
+os.environ["DJANGO_SETTINGS_MODULE"] = "settings"
+app = Celery()
+
+def use_the_framework(task):
+    assert task.delay_on_commit
+"""
+
+COMBINED_TASK = """
+from lessor.adapters.celery import Unique
+from shop import import_orders
+
+app.config_from_object("celeryconfig")
+
+{base_class}
+
+@app.task(base=AppUnique, bind=True)
+def export(self, store):
+    use_the_framework(self)
+    import_orders(store)
+"""
+
+FORMER_RECIPE = ROOT / "tests/cookbook/programs/exports.py"
 FLAKY_EXPORT = """
 from pathlib import Path
 from .orders import import_orders
@@ -105,14 +157,62 @@ def test_a_burst_of_tasks_finishes_although_a_worker_is_killed(recipe: Callable[
     assert {int(note.token) for note in site.notes("ended")} == set(range(10))
 
 
-def test_a_unique_job_stays_unique_in_a_retry_but_ends_with_its_worker(recipe: Callable[[str], Recipe]) -> None:
+def check_that_two_calls_run_once(site: Recipe, imports: str) -> None:
+    calls = example("export.delay(")
+    site.write("send.py", f"{imports}\n{calls.text}")
+    (site.folder / "broker").mkdir()
+    sender = site.start_unlisted("python send.py")
+    assert (sender.wait(SOON_S), site.read_output(sender)) == (0, calls.output)
+    assert len(list(site.folder.glob("broker/*.msg"))) == 1
+    worker = site.start(WORKER)
+    assert site.wait_for_start(1).token == "north"
+    assert site.client.leases(), "it runs under a lock"
+    site.finish_work()
+    until(lambda: "succeeded in" in site.read_output(worker), "the task succeeds")
+    until(lambda: not site.client.leases(), "its name is free again")
+
+
+def test_a_unique_task_that_is_called_twice_runs_once(recipe: Callable[[str], Recipe]) -> None:
+    site = recipe("exports.py")
+    site.write("shop/__init__.py", "from .orders import import_orders as export_orders\n")
+    site.write("celeryconfig.py", SETTINGS + PATIENT_UNIQUE + 'imports = ["exports"]\n')
+    check_that_two_calls_run_once(site, "import celeryconfig, tasks\nfrom exports import export")
+
+
+@pytest.mark.parametrize("app", [FLASK_APP, DJANGO_APP], ids=["Flask", "Django"])
+def test_a_unique_task_keeps_the_base_class_of_its_framework(app: str, recipe: Callable[[str], Recipe]) -> None:
+    site = recipe("exports.py")
+    site.write("tasks.py", app + COMBINED_TASK.format(base_class=example("class AppUnique").text))
+    site.write("settings.py", 'SECRET_KEY = "unused"\n')
+    site.write("celeryconfig.py", SETTINGS + PATIENT_UNIQUE)
+    check_that_two_calls_run_once(site, "import celeryconfig\nfrom tasks import export")
+
+
+def test_workers_share_a_rate_limit_that_holds_up_no_other_task(recipe: Callable[[str], Recipe]) -> None:
+    site = recipe("geocoding.py")
+    site.write("geocoding.py", example("# geocoding.py\n").text.replace('"63s"', '"1h"'))  # longer than any stall
+    site.write("shop/__init__.py", "from .orders import log\ncall_api = lambda address: log('called', address)\n")
+    site.write("celeryconfig.py", SETTINGS + 'imports = ["geocoding"]\n')
+    (site.folder / "broker").mkdir()
+    send = "python -c 'import tasks, geocoding; [geocoding.geocode.delay(n) for n in range(20)]'"
+    assert site.start_unlisted(send).wait(SOON_S) == 0
+    for command in (WORKER, LIMITED_WORKER, LIMITED_WORKER):
+        site.start(command)
+    until(lambda: len(site.notes("called")) >= 10, "the permits are used up")
+    until(lambda: sum(lease.waiting for lease in site.client.leases()) == 2, "both workers wait for a permit")
+    site.start(CALL)
+    site.wait_for_start(1)
+    assert len(site.notes("called")) == 10
+
+
+def test_the_former_recipe_stays_unique_in_a_retry_but_ends_with_its_worker(recipe: Callable[[str], Recipe]) -> None:
     def is_accepted() -> bool:
         sender = site.start(REQUEST)
         assert sender.wait(SOON_S) == 0, site.read_output(sender)
         return site.read_output(sender).endswith("True\n")
 
     site = recipe("tasks.py")
-    text = example("# exports.py\n").text.replace("bind=True", "bind=True, default_retry_delay=2")
+    text = FORMER_RECIPE.read_text(encoding="utf-8").replace("bind=True", "bind=True, default_retry_delay=2")
     site.write("exports.py", text.replace('("exporting", store))', '("exporting", store), ttl=5)'))
     site.write("shop/__init__.py", FLAKY_EXPORT)
     site.write("celeryconfig.py", SETTINGS + 'imports = ["exports"]\n')
