@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
-from ...client.errors import LeaseLost, LessorError, TransactionDeclined
+from ...client.errors import LeaseLost, LessorError, ServiceBusy, TransactionDeclined
 from ...client.resources import read, write
 from ...client.sync.default_client import default_client
 from ...client.sync.lease import Lease
@@ -103,20 +103,29 @@ def _reserve_first(message: Message, deadline: float) -> Lease | None:
     """Reserve a name that no task has, or raise Duplicate. Return None if it has only holders that seem to be dead."""
     path = message.call.active
     for _ in range(ATTEMPTS_MAX):
-        if lease := _try_acquire(message, Mode.WRITE, deadline):
+        try:
+            lease = _try_acquire(message, Mode.WRITE, deadline)
+        except ServiceBusy:  # a full quota refuses a claim before its conflicts are checked
+            _refuse_duplicate(_list_claims(path, _remaining(deadline)))
+            raise
+        if lease is not None:
             try:
                 lease.share(timeout=_remaining(deadline))
             except BaseException:
                 lease.release(wait=False)  # as a write lease, it would keep the task's own worker out
                 raise
             return lease
-        if not (views := _list_claims(path, _remaining(deadline))):
-            continue  # the other task has just ended
-        # A killed run keeps its lease for a TTL, but must not swallow the calls that arrive meanwhile.
-        if alive := [view for view in views if not view.orphaned and view.unresponsive_for is None]:
-            raise Duplicate(alive[0].holder)
-        break
+        if views := _list_claims(path, _remaining(deadline)):  # otherwise the other task has just ended
+            _refuse_duplicate(views)
+            break
     return None
+
+
+def _refuse_duplicate(views: list[LeaseView]) -> None:
+    """Raise Duplicate if a task is alive. A killed run keeps its lease for a TTL, but must not swallow new calls."""
+    for view in views:
+        if not view.orphaned and view.unresponsive_for is None:
+            raise Duplicate(view.holder)
 
 
 def _reserve_beside(message: Message, deadline: float) -> Lease | LeaseView | None:

@@ -64,10 +64,11 @@ class Unique(Task):
             should be longer than a task waits in the queue. With the time until it is due, it counts for at most a
             week, which is the longest that a lease can last.
 
-    A duplicate call of `delay` or `apply_async` returns the other task's `AsyncResult`. But whatever somebody waits
-    for is always sent: a retry, a member of a chain, group or chord, a call with its own `task_id` or with callbacks,
-    and a task's own successor, unless that is sent from another thread. A sender that fails to publish its task may
-    already have given its ID to a concurrent duplicate.
+    A duplicate call of `delay` or `apply_async` returns the other task's `AsyncResult`, and its own options, such as
+    `countdown` or `queue`, have no effect. If that task is still being sent and the broker then fails, it never runs.
+
+    Whatever somebody waits for is always sent: a retry, a member of a chain, group or chord, a call with its own
+    `task_id` or with callbacks, and a task's own successor, unless another thread sends that.
 
     Equal tasks never run at the same time, even if `send_task` sent them. One that must wait goes back to the queue for
     about five seconds, and uses up none of its retries. So does every task during an outage of lessor, or while a quota

@@ -417,8 +417,8 @@ def test_a_worker_whose_code_has_another_default_still_ends_the_reservation(site
 def test_a_backlog_that_exceeds_a_quota_drains(site):
     site.client.create_namespace(site.client.namespace, claims_max=3)
     export = site.define()
-    for store in range(6):
-        export.delay(store)
+    ids = [export.delay(store).id for store in range(6)]
+    assert export.delay(0).id == ids[0]
     messages = [site.take() for _ in range(6)]
     assert [site.deliver(message)[0] for message in reversed(messages)] == ["RETRY"] * 3 + ["SUCCESS"] * 3
     assert [site.deliver()[0] for _ in range(3)] == ["SUCCESS"] * 3
