@@ -63,8 +63,10 @@ class Message(NamedTuple):
 
 
 @contextmanager
-def reserving(message: Message, *, must_send: bool) -> Iterator[None]:
+def reserving(message: Message, *, must_send: bool) -> Iterator[bool]:
     """Reserve a task's name while the block sends it. If the service fails or refuses, warn and run the block anyway.
+
+    The block is told whether there is a reservation.
 
     The reservation gets its full duration only afterwards, so that a sender that is killed in the block keeps equal
     tasks out for no longer than `TTL_S`.
@@ -79,7 +81,7 @@ def reserving(message: Message, *, must_send: bool) -> Iterator[None]:
         text = "sending the task %s[%s] without a reservation, so an equal task may be queued too: %s"
         log.warning(text, message.call.task, message.task_id, error)
     try:
-        yield
+        yield reservation is not None
     except BaseException:
         if isinstance(reservation, Lease):  # any other belongs to an earlier message, which will still arrive
             reservation.release(wait=False)

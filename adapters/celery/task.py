@@ -17,12 +17,15 @@ from celery.exceptions import Reject, Retry
 
 from ...client.durations import Duration, ttl_to_milliseconds
 from ...client.errors import AcquireTimeout, KeyRefused, LessorError, ServiceBusy, Unavailable
+from ...client.warnings import is_first_warning
 from .names import Call, identify_call, select_parameters
 from .outage import Outage
 from .reservations import Duplicate, Message, end_reservation, log, make_run_lock, reserving
 
 PUT_BACK_S: Final = 5.0
 """The average delay of a task that must wait. Each one varies by half of this, so that they do not return together."""
+
+_RESERVED_HEADER: Final = "lessor_reserved"
 
 _AWAITED: Final = ("chain", "chord", "group_id")
 """The options of a task whose end something else waits for, apart from its callbacks."""
@@ -127,7 +130,8 @@ class Unique(Task):
         must_send = is_successor or any([task_id, link, link_error, *map(options.get, _AWAITED)])
         task_id = task_id or str(uuid.uuid4())
         try:
-            with reserving(self.__describe_message(call, task_id, options), must_send=must_send):
+            with reserving(self.__describe_message(call, task_id, options), must_send=must_send) as is_reserved:
+                options["headers"] = {**(options.get("headers") or {}), _RESERVED_HEADER: is_reserved}
                 result = super().apply_async(args, kwargs, task_id=task_id, **options)
         except Duplicate as duplicate:
             log.info("did not send %s, because the equal task %s is queued or running", self.name, duplicate.task_id)
@@ -148,7 +152,8 @@ class Unique(Task):
             try:
                 _outage.check()
                 with make_run_lock(call, task_id):
-                    end_reservation(self.name, task_id)
+                    if not end_reservation(self.name, task_id):
+                        self.__warn_if_reserved_elsewhere()
                     has_started = delivery.is_running = delivery.is_settled = True
                     try:
                         return run(*args, **kwargs)
@@ -177,6 +182,18 @@ class Unique(Task):
                 raise Reject(error, requeue=True) from error
             raise
         raise Retry(exc=cause, when=delay_s) from None
+
+    def __warn_if_reserved_elsewhere(self) -> None:
+        """Warn of a reservation that this worker cannot see, since its sender would drop new calls in silence."""
+        request = self.request
+        is_expected = request.get(_RESERVED_HEADER) and not (request.delivery_info or {}).get("redelivered")
+        if is_expected and is_first_warning("missing_reservation", self.name):
+            log.warning(
+                "the reservation of the task %s[%s] is missing. Unless it was broken, or made room in a quota, either "
+                "`unique_for` is shorter than the task was queued, or the sender has other endpoints or another "
+                "namespace than this worker, and takes new calls for duplicates of tasks that have ended",
+                *(self.name, request.id),
+            )
 
     def __identify(self, args: Sequence[Any] | None, kwargs: Mapping[str, Any] | None) -> Call:
         return identify_call(self.name, self.__signature, self.unique_on, args or (), kwargs or {})

@@ -2,6 +2,7 @@
 
 import datetime as dt
 import functools
+import re
 import subprocess
 import sys
 import time
@@ -16,6 +17,8 @@ import lessor
 from lessor.client.shared import client_ref, settings
 from lessor.client.sync.connection import BlockingConnection
 
+from ..docs.manual import manual_text
+from ..support.given_warnings import forget_warnings
 from ..support.waiting import until
 
 celery = pytest.importorskip("celery")
@@ -412,6 +415,36 @@ def test_a_worker_whose_code_has_another_default_still_ends_the_reservation(site
     del site.app.tasks["export"]
     site.define(export)
     assert (site.deliver()[0], site.holders()) == ("SUCCESS", [])
+
+
+@pytest.mark.parametrize("is_elsewhere", [False, True])
+def test_a_worker_warns_if_the_sender_has_made_its_reservation_elsewhere(site, caplog, is_elsewhere):
+    forget_warnings()
+    site.define().apply_async(("north",), headers={"tenant": "acme"})
+    site.app.send_task("export", ("south",))
+    if is_elsewhere:
+        lessor.configure(namespace=f"{site.client.namespace}-other")
+    assert (message := site.take()).headers["tenant"] == "acme"
+    assert (site.deliver(message)[0], site.deliver()[0]) == ("SUCCESS", "SUCCESS")
+    assert caplog.text.count("is missing") == is_elsewhere
+
+
+def test_the_manuals_class_for_a_flask_factory_has_the_context_and_the_lock(site):
+    flask, names = pytest.importorskip("flask"), {"Unique": Unique}
+    exec(re.search(r"class FactoryUnique.*?(?=```)", manual_text(), re.DOTALL)[0], names)
+
+    def export(store):
+        return flask.current_app.name, [view.detached for view in site.client.leases()]
+
+    class FlaskTask(celery.Task):
+        def __call__(self, *args, **kwargs):
+            with flask.Flask("shop").app_context():
+                return self.run(*args, **kwargs)
+
+    task = site.define(export, base=names["FactoryUnique"])
+    site.app.Task = FlaskTask
+    task.delay("north")
+    assert site.deliver() == ("SUCCESS", ("shop", [False]))
 
 
 def test_a_backlog_that_exceeds_a_quota_drains(site):
