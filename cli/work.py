@@ -89,5 +89,5 @@ def _build_owner_row(owner: Owner, clock_ms: int) -> list[object]:
     if report is None:
         failing = "-" if owner.data is None else "not reported by its release"
     else:
-        failing = f"{report.count}, {describe_failures(report, clock_ms)}" if report.count else "0"
+        failing = f"{report.handlers or 'its list'}, {describe_failures(report, clock_ms)}" if report.count else "0"
     return [printable(owner.holder), describe_owner(owner), owner.load, get_capacity(owner) or "-", failing]

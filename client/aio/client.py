@@ -168,13 +168,24 @@ class Client(LeaseClient):
         capacity: int | None = None,
         ttl: Duration | None = 30.0,
         settle: Duration = 5.0,
+        overdue_after: Duration | None = None,
         until: asyncio.Event | None = None,
     ) -> None:
         """Run `handler` for this process's share of the shards.
 
         Prefer `lessor.aio.spread`, which needs no client and describes the arguments.
         """
-        await spread(name, shards, handler, capacity=capacity, ttl=ttl, settle=settle, until=until, client=self)
+        await spread(
+            name,
+            shards,
+            handler,
+            capacity=capacity,
+            ttl=ttl,
+            settle=settle,
+            overdue_after=overdue_after,
+            until=until,
+            client=self,
+        )
 
     def semaphore(
         self, name: Name, limit: int | None = None, *, timeout: Duration | None = None, ttl: Duration | None = 30.0

@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from ...core.text import format_name, printable
-from ..sansio.spread.formats import SHARDS_MAX, Failures, Paths, Phase
+from ..sansio.spread.formats import NO_PROGRESS, NO_RETURN, SHARDS_MAX, Failures, Paths, Phase
 from ..sansio.work.job_record import NO_RESULT, JobRun, to_record_path
 from ..sansio.work.jobs import JobStatus
 from ..sansio.work.reading import LimitStatus, Work, get_kind, needs_attention
@@ -48,7 +48,7 @@ def advise(work: Work) -> str:
     if work.cause is not None:
         return _SPREAD_REMEDIES[work.cause]
     if work.state == State.FAILING:
-        return "find the traceback in the log of a replica with failing handlers"
+        return _advise_on_failure(*work.reports[0])
     return f"if this lasts, {_SPREAD_REMEDIES[Cause.STUCK]}" if work.state == State.MOVING else ""
 
 
@@ -138,9 +138,22 @@ def _summarize_spread(spread: SpreadStatus) -> str:
         text += f" by {pluralize(len(replicas), 'replica')}"
     if strangers := _find_strangers(spread):
         text += f"; {_quote(strangers[0].holder)} holds {strangers[0].load} but is not a replica"
-    if reports := spread.failures:
-        text += f"; {pluralize(spread.failing, 'handler')} failing, {describe_failures(reports[0], spread.clock_ms)}"
+    if handlers := [report for _, report in spread.reports if report.handlers]:
+        text += f"; {pluralize(spread.failing, 'handler')} failing, {describe_failures(handlers[0], spread.clock_ms)}"
+    if lists := [report for _, report in spread.reports if report.is_about_list]:
+        text += f"; {pluralize(len(lists), 'replica')} failing, {describe_failures(lists[0], spread.clock_ms)}"
     return text
+
+
+def _advise_on_failure(owner: Owner, report: Failures) -> str:
+    holder = _quote(owner.holder)
+    if report.error == NO_PROGRESS:
+        return f"read the log of {holder}, and see where its handler is stuck, for example with `py-spy dump`"
+    if report.error == NO_RETURN:
+        return f"give the function that lists the shards a timeout, and restart {holder}"
+    if not report.error:
+        return "a handler with nothing left to do must wait in `shard.sleep` instead of returning"
+    return f"find the {'error' if report.is_about_list else 'traceback'} in the log of {holder}"
 
 
 def _find_strangers(spread: SpreadStatus) -> list[Owner]:
@@ -150,8 +163,8 @@ def _find_strangers(spread: SpreadStatus) -> list[Owner]:
 def describe_failures(report: Failures, clock_ms: int) -> str:
     """Describe a report's example."""
     what = _quote(report.error) if report.error else "returns early"
-    shard = format_name(report.shard)[:TEXT_MAX] if report.shard else "?"
-    return f"for up to {_format_age(clock_ms, report.since_ms)}: {what} in shard {shard}"
+    where = f"shard {format_name(report.shard)[:TEXT_MAX]}" if report.shard else "the list's function"
+    return f"for up to {_format_age(clock_ms, report.since_ms)}: {what} in {where}"
 
 
 def describe_owner(owner: Owner) -> str:
@@ -222,17 +235,21 @@ def _serialize_job(job: JobStatus) -> dict[str, Any]:
 
 def _serialize_spread(spread: SpreadStatus) -> dict[str, Any]:
     def serialize(owner: Owner) -> dict[str, Any]:
-        report, example = owner.failures, None
+        report, example, list_failure = owner.failures, None, None
         if report is not None and report.count:
             failing_for = _get_age(spread.clock_ms, report.since_ms)
-            example = {"shard": list(report.shard), "error": report.error or None, "failing_for": failing_for}
+            if report.is_about_list:
+                list_failure = {"error": report.error, "failing_for": failing_for}
+            else:
+                example = {"shard": list(report.shard), "error": report.error or None, "failing_for": failing_for}
         return {
             "holder": owner.holder,
             "state": describe_owner(owner),
             "shards": owner.load,
             "capacity": get_capacity(owner),
-            "failing": None if report is None else report.count,
+            "failing": None if report is None else report.handlers,
             "example": example,
+            "list_failure": list_failure,
         }
 
     return {

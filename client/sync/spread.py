@@ -31,6 +31,7 @@ def spread(
     capacity: int | None = None,
     ttl: Duration | None = 30.0,
     settle: Duration = 5.0,
+    overdue_after: Duration | None = None,
     until: threading.Event | None = None,
     client: LeaseClient | None = None,
 ) -> None:
@@ -49,13 +50,18 @@ def spread(
         name: the name of the whole job. Use it, and the names below it, for nothing else.
         shards: up to 10,000 strings, integers, UUIDs, dates, or tuples of those. It may also be a function that returns
             them, which is called again every five seconds. If that function raises, or later returns an invalid list,
-            the error is logged and the last list stays. A replica runs only the shards that it lists itself.
+            the error is logged and the last list stays. Three failures in a row, or a call that takes over two minutes,
+            then make the spread `failing`. A replica runs only the shards that it lists itself.
         handler: does the work of one shard.
         capacity: the most shards that this replica runs. A warning says how many are left without an owner.
         ttl: how long the shards of a replica that has died stay idle. An outage stops the handlers after one to two
             thirds of it, and they then have the last third in which to end.
         settle: how long a new replica waits before it takes shards from those that stay. In a deploy, the replica that
             it replaces should stop within this time, or some shards move twice.
+        overdue_after: the longest acceptable time between two calls of `shard.lease.progress()`. A handler that takes
+            longer makes the spread `failing` until its next call, but it keeps its shard, and is not stopped. The time
+            runs across the handler's restarts. It begins again when the shard moves, or after an outage has stopped
+            the handler. It is checked every five seconds.
         until: an event that ends the call.
         client: the client to use instead of the default one.
 
@@ -90,6 +96,12 @@ def spread(
         raise BadRequest(f"until must be an event, got {until!r:.80}")
     client = (ClientRef(LeaseClient) if client is None else client._ref()).get()  # noqa: SLF001 - package-private
     terms = parse_terms(
-        name, namespace=client.namespace, holder=client.holder, capacity=capacity, ttl=ttl, settle=settle
+        name,
+        namespace=client.namespace,
+        holder=client.holder,
+        capacity=capacity,
+        ttl=ttl,
+        settle=settle,
+        overdue_after=overdue_after,
     )
     SpreadRunner(client._connection, terms, handler).run(shards, function, until)  # noqa: SLF001 - package-private

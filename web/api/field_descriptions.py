@@ -251,10 +251,15 @@ _BY_OBJECT: Final = {
         "capacity": "How many it may hold, if that is limited.",
         "failing": "How many of its handlers keep failing, if it reports that.",
         "example": "One of those handlers.",
+        "list_failure": "How its list's function keeps failing. It reports that only while no handler is failing.",
+    },
+    "Replica.list_failure": {
+        "error": "The class of the exception, or `no return` if the function hangs.",
+        "failing_for": "Seconds since the first of the failures.",
     },
     "Replica.example": {
         "shard": "The handler's shard.",
-        "error": "The class of its exception, or null if it returns early.",
+        "error": "The class of its exception, `no progress` if it is overdue, or null if it returns early.",
         "failing_for": "Seconds since the first of the failures.",
     },
     "Released": {"released": "False if the lease was no longer held."},

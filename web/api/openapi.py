@@ -243,6 +243,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         capacity=_nullable(INTEGER),
         failing=_nullable(INTEGER),
         example=_nullable(_object(shard=PATH, error=_nullable(STRING), failing_for=NUMBER)),
+        list_failure=_nullable(_object(error=STRING, failing_for=NUMBER)),
     ),
     "Work": _object(
         kind=STRING,

@@ -7,7 +7,8 @@ A `Replica` runs in the client's engine. Its `Host`, which each API provides, ru
   depends on this module alone.
 - `planner.py` is the role of whichever replica holds the planner's lock. It writes what `plan.py` computes.
 - `agreement.py` keeps a change to the list from the planner until all replicas have seen it.
-- `failing.py` decides which handlers keep failing, and `report_size.py` shortens its report.
+- `failing.py` decides which handlers keep failing, and `progress.py` which are stuck. `report_size.py` shortens their
+  report.
 - `formats.py` has the paths and the encodings that replicas of different releases share.
 - `host.py` is what a replica needs from its process, and `problems.py` keeps its warnings from flooding the log.
 """

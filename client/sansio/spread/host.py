@@ -8,6 +8,7 @@ from ....core.errors import LessorError
 from ....core.value import value
 from ....core.wire.commands import FOREVER, Claim
 from ....core.wire.resources import Mode, Resource
+from ...errors import Unavailable
 from ..records import LeaseRecord
 from .formats import Key, Paths, ReplicaId
 
@@ -23,6 +24,7 @@ class Terms:
     capacity: int
     ttl_ms: int  # 0 ties the leases to the session
     settle_ms: int
+    overdue_ms: int = 0  # 0 expects no reports of progress
 
     def make_claim(self, path: tuple[str, ...], data: bytes = b"", mode: Mode = Mode.WRITE) -> Claim:
         return Claim(self.namespace, (Resource(path, mode),), self.holder, data, self.ttl_ms, FOREVER, detached=False)
@@ -47,10 +49,14 @@ class Run:
 
 @value
 class Failure:
-    """How a handler has failed. It never has the exception's message, which may contain a password."""
+    """How a handler, or the list's function, has failed. It omits the exception's message, which may be secret."""
 
     error: str  # the exception's class, or "" if the handler returned
     is_outage: bool = False  # a lock service was unavailable, though perhaps not the spread's own
+
+    @classmethod
+    def from_error(cls, error: BaseException | None) -> "Failure":
+        return cls("" if error is None else type(error).__name__, is_outage=isinstance(error, Unavailable))
 
 
 class Host(typing.Protocol):

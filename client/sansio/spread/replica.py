@@ -19,6 +19,7 @@ from .formats import NO_PLAN, Key, MemberData, NewerFormat, Phase
 from .host import Failure, Host, Item, Run, Terms
 from .planner import Planner
 from .problems import Problem, Problems
+from .progress import ProgressWatch
 from .shards import Shards
 
 HAND_OVER_MS: Final = 5_000
@@ -40,7 +41,8 @@ class Replica:
         self._host = host
         self._alarm = Alarm(protocol, self._step)
         self._problems = Problems(protocol, host.warn)
-        self._failing = FailingHandlers(protocol, terms.paths, warn=host.warn, on_change=self._alarm.set)
+        progress = ProgressWatch(terms.overdue_ms, self._problems)
+        self._failing = FailingHandlers(protocol, terms.paths, progress, warn=host.warn, on_change=self._alarm.set)
         self._shards = Shards(protocol, terms, host, self._problems, self._failing, on_empty=self._alarm.set)
         self._planner = Planner(protocol, terms, host, self._problems, on_error=self._on_error)
         self._membership = self._make_claim(terms.paths.members, Mode.READ)
@@ -85,6 +87,9 @@ class Replica:
 
     def on_members_changed(self) -> None:
         self._planner.plan_soon()
+
+    def on_list_outcome(self, failure: Failure | None) -> None:
+        self._failing.on_list_outcome(failure)
 
     def on_handler_ended(self, run: Run, problem: Problem | None = None, failure: Failure | None = None) -> None:
         self._shards.on_handler_ended(run, problem, failure)

@@ -187,7 +187,9 @@ class Shards:
 
     def _on_lease_change(self, slot: _Slot, lease: LeaseRecord) -> None:
         if lease is slot.lease:
-            if lease.state is not LeaseState.HELD:
+            if lease.state is LeaseState.HELD:
+                self._failing.on_resumed(slot.key)
+            else:
                 self._stop_handler(slot)  # now, because a client that has failed runs no further tick
             if lease.state is LeaseState.RELEASED:
                 self._back_off(slot)  # by the handler itself, which may do so every time
@@ -300,7 +302,7 @@ class Shards:
         elif lease.state is LeaseState.HELD:
             slot.item = self._items[slot.key]
             slot.run, slot.since_ms = Run(slot.key, slot.item, lease), now_ms
-            self._failing.on_start(slot.key)
+            self._failing.on_start(slot.run)
             self._host.start_handler(slot.run)
 
     def _must_give_up(self, slot: _Slot, lease: LeaseRecord) -> bool:

@@ -93,14 +93,14 @@ class SpreadStatus:
         return [owner for owner in self.owners if owner.data is not None]
 
     @property
-    def failures(self) -> list[Failures]:
-        """The reports of failing handlers, oldest first. That of an unresponsive replica is outdated."""
-        reports = [owner.failures for owner in self.owners if owner.is_responsive]
-        return sorted([each for each in reports if each is not None and each.count], key=lambda each: each.since_ms)
+    def reports(self) -> list[tuple[Owner, Failures]]:
+        """The replicas that report a failure, oldest first. The report of an unresponsive one is outdated."""
+        reports = [(each, each.failures) for each in self.owners if each.is_responsive and each.failures is not None]
+        return sorted([pair for pair in reports if pair[1].count], key=lambda pair: pair[1].since_ms)
 
     @property
     def failing(self) -> int:
-        return sum(report.count for report in self.failures)
+        return sum(report.handlers for _, report in self.reports)
 
 
 def parse_members(claims: Iterable[ClaimInfo], paths: Paths) -> list[Member]:

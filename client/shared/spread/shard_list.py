@@ -8,8 +8,8 @@ from typing import Final
 from ....core.text import format_name
 from ...clock import now_ms
 from ...runtime import green
-from ...sansio.spread.formats import Key, Paths
-from ...sansio.spread.host import Item
+from ...sansio.spread.formats import NO_RETURN, Key, Paths
+from ...sansio.spread.host import Failure, Item
 from .failure_log import describe_failure, identify_failure
 from .spread_options import collect_names, parse_items
 
@@ -28,7 +28,16 @@ log = logging.getLogger("lessor.client.spread")
 class ShardList:
     """Polls the list's function. `follow` has its own thread, so a call that blocks delays nothing else."""
 
-    def __init__(self, function: Callable[[], object], paths: Paths, *, ended: green.Event) -> None:
+    def __init__(
+        self,
+        function: Callable[[], object],
+        paths: Paths,
+        *,
+        ended: green.Event,
+        report: Callable[[Failure | None], None],
+    ) -> None:
+        """`report` is given each failure, and None once they are over."""
+        self._report = report
         self._function = function
         self._paths = paths
         self._ended = ended
@@ -63,6 +72,7 @@ class ShardList:
         if (warn_at_ms := self._warn_at_ms) is not None and now_ms() >= warn_at_ms:
             self._problem = self._problem or "slow"
             self._warn_at_ms = now_ms() + REPEAT_MS
+            self._report(Failure(NO_RETURN))  # so the third warning, after about two minutes, makes the spread failing
             message = "spread %s: the function that lists the shards has not returned, so %s; give it a timeout"
             log.warning(message, self._label, self._effect)
 
@@ -91,9 +101,11 @@ class ShardList:
             self._names = names
         if self._problem is not None:
             self._problem = None
+            self._report(None)
             log.warning("spread %s: the shards can be listed again", self._label)
 
     def _log_failure(self, error: BaseException, *, with_traceback: bool) -> None:
+        self._report(Failure.from_error(error))
         text = describe_failure(error)
         problem = identify_failure(error) if with_traceback else text
         is_new = problem != self._problem

@@ -168,7 +168,7 @@ class SpreadHost:
         if function is None:
             self._items = parse_items(collect_names(shards), self._terms.paths)
         else:
-            self._list = ShardList(function, self._terms.paths, ended=self.ended)
+            self._list = ShardList(function, self._terms.paths, ended=self.ended, report=self._report_list)
         # Our threads would import these on first use, and a child that is forked meanwhile could hang.
         import_traceback_modules()
         import_module("uuid")
@@ -192,6 +192,9 @@ class SpreadHost:
         if not items:
             self.warn("the list of shards is empty, so this replica runs none")
         self._tell(partial(self._replica.set_items, items))
+
+    def _report_list(self, failure: Failure | None) -> None:
+        self._tell(partial(self._replica.on_list_outcome, failure))
 
     def _fail(self, error: BaseException) -> None:
         """Stop the handlers, and then raise the error in the caller."""
@@ -233,15 +236,20 @@ class SpreadHost:
     def _note_end(self, run: Run, error: BaseException | None) -> bool:
         """Return whether the shard is still active, in which case this end of its handler is a failure."""
         if is_active := self._shards[run].active:
-            name = "" if error is None else type(error).__name__
-            self._failures[run] = Failure(name, is_outage=isinstance(error, Unavailable))
+            self._failures[run] = Failure.from_error(error)
         return is_active
 
     def _log_end(self, run: Run, error: BaseException | None) -> Problem | None:
         """Log how a handler has ended, or return the problem if it is one that all shards tend to have at once."""
         name, is_active = format_name(run.item.path), self._note_end(run, error)
         if error is None and is_active:
-            return "return", "the handler returned while `shard.active` was true, and will be restarted"
+            text = "the handler returned while `shard.active` was true, and will be restarted"
+            idle = (
+                "sleep and call `shard.lease.progress()` in a loop"
+                if self._terms.overdue_ms
+                else "call `shard.sleep()`"
+            )
+            return "return", f"{text}; if it has nothing left to do, it should {idle}"
         if error is None or (isinstance(error, ClientClosed) and not is_active):
             log.info("spread %s: stopped shard %s", self._label, name)
         elif isinstance(error, Unavailable | LeaseLost | NotHeldError) and not is_active:

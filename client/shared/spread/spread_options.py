@@ -8,7 +8,7 @@ from typing import Any
 from ....core import limits
 from ....core.text import format_name
 from ....core.wire.validation import check_path
-from ...durations import Duration, to_milliseconds, ttl_to_milliseconds
+from ...durations import Duration, mark_to_milliseconds, to_milliseconds, ttl_to_milliseconds
 from ...errors import BadRequest
 from ...resources import Name, to_exact_resource, to_path
 from ...sansio.spread.formats import ID_BYTES, SHARDS_MAX, Key, Paths, make_key
@@ -18,7 +18,14 @@ from ..recipes import check_count
 
 
 def parse_terms(
-    name: Name, *, namespace: str, holder: str, capacity: int | None, ttl: Duration | None, settle: Duration
+    name: Name,
+    *,
+    namespace: str,
+    holder: str,
+    capacity: int | None,
+    ttl: Duration | None,
+    settle: Duration,
+    overdue_after: Duration | None,
 ) -> Terms:
     paths, replica = Paths(to_exact_resource(name).path), os.urandom(ID_BYTES)
     check_path(paths.list_part(replica, 0))  # the longest path, apart from those of the shards
@@ -30,6 +37,7 @@ def parse_terms(
         SHARDS_MAX if capacity is None else min(SHARDS_MAX, check_count("capacity", capacity)),
         0 if ttl is None else ttl_to_milliseconds(ttl),
         to_milliseconds(settle, "settle", 0, limits.WAIT_MS_MAX),
+        0 if overdue_after is None else mark_to_milliseconds(overdue_after, "overdue_after"),
     )
 
 

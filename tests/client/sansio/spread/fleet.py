@@ -27,7 +27,9 @@ class Process:
         self.is_planner = self.has_left = False
         self.error = None
         number = self.client.number
-        self.terms = Terms("default", f"host{number}", b"%06d" % number, PATHS, capacity, TTL_MS, SETTLE_MS)
+        self.terms = Terms(
+            "default", f"host{number}", b"%06d" % number, PATHS, capacity, TTL_MS, SETTLE_MS, fleet.overdue_ms
+        )
         self.replica = Replica(self.client.protocol, self.terms, self)
         self.set_list(names)
 
@@ -123,8 +125,8 @@ class Process:
 class Fleet(World):
     """Also plays the event feed, and checks after every event that no handler has outlived a release."""
 
-    def __init__(self, **options):
-        self.processes = []
+    def __init__(self, overdue_ms=0, **options):
+        self.overdue_ms, self.processes = overdue_ms, []
         self.starts, self.stopped_at, self.idle_ms = [], {}, 0
         self._revision = 0
         super().__init__(**options)
