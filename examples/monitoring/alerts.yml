@@ -1,11 +1,16 @@
 # Alert rules for Prometheus: name this file under `rule_files`. The job that scrapes the nodes is named `lessor`, and
-# the one that scrapes `lessor web`, if any, `lessor-work`.
+# the one that scrapes `lessor web`, if any, `lessor-work`. If there are several clusters, give the targets of each their
+# own value of the label `namespace` or `cluster`. Alerts keep their targets' labels, so you can route by them.
 
 groups:
   - name: lessor
     rules:
+      # The search for a leader ignores other labels, because the nodes of one cluster may differ in them, as in `zone`.
       - alert: LessorHasNoLeader
-        expr: absent(lessor_leading{job="lessor"} == 1)
+        expr: >-
+          group without (instance, pod) (up{job="lessor"} or lessor_leading)
+          unless on (job, namespace, cluster) lessor_leading == 1
+          or absent(up{job="lessor"})
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -31,7 +36,7 @@ groups:
           description: /readyz of this node gives the reason.
 
       - alert: LessorLeaderChangesOften
-        expr: increase(lessor_leader_changes_total[10m]) > 3 and on (job, instance) lessor_leading == 1
+        expr: increase(lessor_leader_changes_total[10m]) > 3 and lessor_leading == 1
         labels: {severity: warning}
         annotations:
           summary: "The leader has changed {{ $value | humanize }} times in ten minutes."
@@ -40,8 +45,7 @@ groups:
             machine that stalls.
 
       - alert: LessorJournalSlow
-        expr: >-
-          histogram_quantile(0.99, sum by (job, instance, le) (rate(lessor_journal_commit_seconds_bucket[5m]))) > 0.3
+        expr: histogram_quantile(0.99, rate(lessor_journal_commit_seconds_bucket[5m])) > 0.3
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -116,7 +120,8 @@ groups:
           description: A key lacks a right, which the node's log names, or a namespace has reached its limit on claims.
 
       - alert: LessorLeasesLost
-        expr: max by (job) (sum by (job, instance) (increase(lessor_losses_total[5m]))) > 10 # every node counts them
+        expr: >- # every node counts them
+          max without (instance, pod) (sum without (reason) (increase(lessor_losses_total[5m]))) > 10
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} leases were lost in five minutes."
@@ -127,31 +132,45 @@ groups:
   # These rules need the metrics of `lessor web`. Without it, they never fire.
   - name: lessor-work
     rules:
-      # The average rides out failed scrapes, and the good moments of a crash loop. The second part keeps the alert
-      # firing until its work has been healthy for three minutes. The third does so while there is no news of the work,
-      # until a complete reading shows that it has been retired, or until the exporter has been removed for a day.
+      # The average rides out failed scrapes, and the good moments of a crash loop. An exporter that is cut off repeats its
+      # last reading, so that is ignored after ten minutes. By then, LessorWorkUnknown is firing.
       - alert: LessorWorkNotRunning
         expr: >-
-          min by (job, kind, lessor_namespace, name) (avg_over_time(lessor_work_healthy[3m]) or lessor_work_healthy) <= 0.5
-          or (
-            max by (job, kind, lessor_namespace, name) (ALERTS{alertname="LessorWorkNotRunning", alertstate="firing"})
-            and on (job, kind, lessor_namespace, name) min_over_time(lessor_work_healthy[3m]) == 0
-          ) or (
-            max by (job, kind, lessor_namespace, name) (ALERTS{alertname="LessorWorkNotRunning", alertstate="firing"})
-            unless on (job, kind, lessor_namespace, name) lessor_work_healthy
-            unless on (job) (lessor_work_reading_complete == 1 and lessor_work_reading_age_seconds <= 180)
-            and on (job) (up or last_over_time(lessor_work_reading_complete[1d]))
+          min without (instance, pod) (
+            avg_over_time(lessor_work_healthy[5m]) <= 0.5
+            unless ignoring (kind, lessor_namespace, name) lessor_work_reading_age_seconds > 600
           )
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: >-
             The {{ $labels.kind }} {{ $labels.name }} in the namespace {{ $labels.lessor_namespace }}
-            {{ if eq $labels.kind "job" }}is overdue{{ else }}has shards that are not running{{ end }}.
+            {{ if eq $labels.kind "job" }}is overdue{{ else }}is stuck, failing or short of replicas{{ end }}.
           # The replacement keeps a name from ending its quotes in a shell.
           description: >-
             {{ if eq $labels.kind "spread" }}If its state is "moving", the hand-over is stuck. {{ end -}}
             This command gives the cause, and says how to cure it or to retire the {{ $labels.kind }}:
+            lessor show --namespace='{{ reReplaceAll `['\\]` `'\$0'` $labels.lessor_namespace }}'
+            --path '/{{ reReplaceAll `['\\]` `'\$0'` $labels.name }}'
+
+      # One bad shard fires the alert above, and may get it silenced. This one says when half of the shards or more are
+      # affected. That includes a spread without replicas, whose counts are all 0.
+      - alert: LessorSpreadDown
+        expr: >-
+          min without (instance, pod) (
+            avg_over_time(lessor_work_healthy{kind="spread"}[5m]) <= 0.5
+            and ignoring (kind)
+              last_over_time(lessor_spread_shards_owned[5m]) - last_over_time(lessor_spread_shards_failing[5m])
+              <= last_over_time(lessor_spread_shards[5m]) / 2
+            unless ignoring (kind, lessor_namespace, name) lessor_work_reading_age_seconds > 600
+          )
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            At least half of the spread {{ $labels.name }} in the namespace {{ $labels.lessor_namespace }} is not working.
+          description: >-
+            This command gives the cause, and says how to cure it or to retire the spread:
             lessor show --namespace='{{ reReplaceAll `['\\]` `'\$0'` $labels.lessor_namespace }}'
             --path '/{{ reReplaceAll `['\\]` `'\$0'` $labels.name }}'
 
@@ -168,8 +187,8 @@ groups:
       # An exporter is expected if its job is named lessor-work or lessor-work-..., or has had one in the last day.
       - alert: LessorWorkExporterDown
         expr: >-
-          group by (job) (up{job=~"lessor-work(-.*)?"} or last_over_time(lessor_work_reading_complete[1d]))
-          unless on (job) lessor_work_reading_complete
+          group without (instance, pod) (up{job=~"lessor-work(-.*)?"} or last_over_time(lessor_work_reading_complete[1d]))
+          unless on (job, namespace, cluster) lessor_work_reading_complete
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -1,6 +1,7 @@
 """Prometheus evaluates the supplied alert rules: each kind of trouble fires its alert, and nothing else does."""
 
 import json
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -9,6 +10,8 @@ import pytest
 import yaml
 
 from lessor.core.diagnostics.conditions import ConditionKind
+
+from ..docs.manual import page_with
 
 RULES = Path(__file__).resolve().parents[2] / "examples/monitoring/alerts.yml"
 CRITICAL = ("state_full", "disk_full", "disk_too_slow", "descriptors_exhausted")
@@ -64,6 +67,7 @@ def scenario(changes, *alerts):
 
 
 WORK, UNKNOWN, DOWN = "LessorWorkNotRunning", "LessorWorkUnknown", "LessorWorkExporterDown"
+SPREAD, LEADER = "LessorSpreadDown", "LessorHasNoLeader"
 STORIES = {
     # Each character is one minute. The exporter reports the work as healthy (+) or not (-), or has a complete reading
     # without it (.) or an incomplete one (?). It fails a scrape (x), is no target ( ), is not due for a scrape (~), or
@@ -83,11 +87,11 @@ STORIES = {
     ),
     "a crash loop with longer runs": (
         "--------++-++-++-++-",
-        {WORK: "_____ ##############"},
+        {WORK: "_____ ##### ________"},
     ),
     "a retirement": (
         "----------.......",
-        {WORK: "_____ ####    ___"},
+        {WORK: "_____ ######## __"},
     ),
     "scrapes that keep failing": (
         "--x--x--x--x--x--x--",
@@ -95,22 +99,22 @@ STORIES = {
     ),
     "rare scrapes": (
         "-~~~~-~~~~-~~~~?~~~~?~~~~",
-        {WORK: "_____ ###################",
+        {WORK: "_____ ######### _________",
          UNKNOWN: "____________________ ####"},
     ),
     "an exporter that dies and restarts": (
         "--------xxxxxxxxxxxxxxx?----+++++",
-        {WORK: "_____ ########################  _",
+        {WORK: "_____ ###### ________________  __",
          DOWN: "__________ ############__________"},
     ),
     "a target that disappears": (
         "--------               -----",
-        {WORK: "_____ ######################",
+        {WORK: "_____ ###### _______________",
          DOWN: "__________ ############_____"},
     ),
     "an outage of the service": (
         "--------===============----",
-        {WORK: "_____ #####################",
+        {WORK: "_____ ###########__________",
          UNKNOWN: "_______________  ######____"},
     ),
     "an outage of the service with healthy work": (
@@ -119,7 +123,7 @@ STORIES = {
     ),
     "incomplete readings": (
         "--------????????x?????....",
-        {WORK: "_____ ################____",
+        {WORK: "_____ ###### _____________",
          UNKNOWN: "_____________ ########____"},
     ),
     "an exporter that has never been reached": (
@@ -160,10 +164,155 @@ def tell(name, story, expected, job="lessor-work-eu"):
     return {"name": name, "interval": "1m", "input_series": inputs, "promql_expr_test": checks}
 
 
+Series = dict[str, str]
+
+
+def exporter(target: str, healthy: str = "0x30", age: str = "5x30", **shards: str) -> Series:
+    """Return the series of an exporter that reports one spread. By default, all of its 12 shards are running."""
+    spread = f'{target},lessor_namespace="shop",name="feeds"'
+    return {
+        f"up{{{target}}}": "1x30",
+        f"lessor_work_reading_complete{{{target}}}": "1x30",
+        f"lessor_work_reading_age_seconds{{{target}}}": age,
+        f'lessor_work_healthy{{{spread},kind="spread"}}': healthy,
+        f"lessor_spread_shards{{{spread}}}": shards.get("listed", "12x30"),
+        f"lessor_spread_shards_owned{{{spread}}}": shards.get("owned", "12x30"),
+        f"lessor_spread_shards_failing{{{spread}}}": shards.get("failing", "0x30"),
+    }
+
+
+def cluster(labels: str, leader: int | None = 1, more: Series | None = None, *, is_up: bool = True) -> Series:
+    """Return the series of three nodes, whose names are the same in every cluster. A # in `labels` is their number."""
+    series = {}
+    for node in (1, 2, 3):
+        target = f'{labels},instance="h#"'.replace("#", str(node))
+        exported = {"lessor_leading": f"{int(node == leader)}x30"} | (more or {}) if is_up else {}
+        for metric, values in (exported | {"up": f"{int(is_up)}x30"}).items():
+            name, _, label = metric.partition(" ")
+            series[f"{name}{{{target},{label}}}"] = values
+    return series
+
+
+def commits(fast: str, total: str) -> Series:
+    buckets = {"0.1": fast, "1": total, "+Inf": total}
+    return {f'lessor_journal_commit_seconds_bucket le="{bound}"': values for bound, values in buckets.items()}
+
+
+def with_failed_scrapes(series: Series) -> Series:
+    """Make every third scrape fail. The series must be constant."""
+    constants = {name: values.removesuffix("x30") for name, values in series.items()}
+    return {name: " ".join([value, value, "stale"] * 10) for name, value in constants.items()}
+
+
+def with_values(series: Series, expected: list[dict[str, object]]) -> dict[str, object]:
+    inputs = [{"series": name, "values": values} for name, values in series.items()]
+    return {"interval": "1m", "input_series": inputs, "promql_expr_test": expected}
+
+
+def count_firing(selector: str, minute: int, count: int) -> dict[str, object]:
+    """Expect this many alerts. The selector is a pattern for their name, and then any labels."""
+    alert, _, labels = selector.partition(" ")
+    return {
+        "expr": f'count(ALERTS{{alertstate="firing",alertname=~"{alert}",{labels}}}) or vector(0)',
+        "eval_time": f"{minute}m",
+        "exp_samples": [{"labels": "{}", "value": count}],
+    }
+
+
+PROD, STAGING = 'namespace="prod"', 'namespace="staging"'
+PROD_NODES, STAGING_NODES = f'job="lessor",{PROD}', f'job="lessor",{STAGING}'
+PROD_WEB, STAGING_WEB = f'job="lessor-work",instance="web",{PROD}', f'job="lessor-work",instance="web",{STAGING}'
+WEB1, WEB2 = 'job="lessor-work",instance="web1",env="prod"', 'job="lessor-work",instance="web2",env="prod"'
+CUT_OFF = "5x8 65+60x22"
+SITES = {
+    # The series, and then how many alerts must be firing in certain minutes.
+    "an alert keeps its target's labels": (
+        exporter(WEB1, owned="0x30"),
+        {f'{WORK} env="prod"': {12: 1}, f'{SPREAD} env="prod"': {12: 1}},
+    ),
+    "two exporters raise one alert": (
+        exporter(WEB1, owned="0x30") | exporter(WEB2, owned="0x30"),
+        {WORK: {12: 1}, SPREAD: {12: 1}},
+    ),
+    "an exporter that is cut off hides no cure": (
+        exporter(WEB1, "0x12 1x18", owned="0x12 12x18") | exporter(WEB2, age=CUT_OFF, owned="0x30"),
+        {WORK: {12: 1, 21: 0}, SPREAD: {12: 1, 21: 0}},
+    ),
+    "an exporter that is cut off hides no fault": (
+        exporter(WEB1, "1x12 0x18") | exporter(WEB2, "1x30", age=CUT_OFF),
+        {WORK: {22: 1}},
+    ),
+    "one shard fails": (exporter(WEB1, failing="1x30"), {WORK: {12: 1}, SPREAD: {12: 0}}),
+    "one shard fails, and then the replicas stop": (
+        exporter(WEB1, failing="1x9 0x20", listed="12x9 0x20", owned="12x9 0x20"),
+        {SPREAD: {9: 0, 16: 1}},
+    ),
+    "one shard fails, and then all do": (exporter(WEB1, failing="1x9 12x20"), {SPREAD: {9: 0, 16: 1}}),
+    "one shard fails, and then capacity runs short": (
+        exporter(WEB1, failing="1x30", owned="12x9 4x20"),
+        {SPREAD: {9: 0, 16: 1}},
+    ),
+    "half of the shards fail, and then one recovers": (exporter(WEB1, failing="6x9 5x20"), {SPREAD: {9: 1, 10: 0}}),
+    "a spread is down, and scrapes keep failing": (
+        with_failed_scrapes(exporter(WEB1, owned="0x30")),
+        {SPREAD: dict.fromkeys(range(6, 20), 1)},
+    ),
+    "a spread is stopped and promptly retired": (
+        exporter(WEB1, "1x9 0 stale", listed="12x9 0 stale", owned="12x9 0 stale", failing="0x10 stale"),
+        {f"{WORK}|{SPREAD}": dict.fromkeys(range(10, 20), 0)},
+    ),
+    "a list is empty": (exporter(WEB1, "1x30", listed="0x30", owned="0x30"), {"Lessor(Work|Spread).*": {20: 0}}),
+    "work fails in two clusters": (
+        exporter(PROD_WEB, "1x14 0x16") | exporter(STAGING_WEB),
+        {WORK: {12: 1, 25: 2}, f"{WORK} {PROD}": {12: 0, 25: 1}},
+    ),
+    "work fails in two clusters that differ in another label": (
+        exporter(WEB1) | exporter(WEB2.replace("prod", "test")),
+        {WORK: {12: 2}},
+    ),
+    "one cluster's exporter is down": (
+        {f"up{{{PROD_WEB}}}": "0x30"} | exporter(STAGING_WEB, "1x30"),
+        {DOWN: {5: 1}, f"{DOWN} {PROD}": {5: 1}},
+    ),
+    "one cluster has no leader": (
+        cluster(PROD_NODES, None) | cluster(STAGING_NODES),
+        {LEADER: {5: 1}, f"{LEADER} {PROD}": {5: 1}},
+    ),
+    "one cluster has no leader, by the label cluster": (
+        cluster('job="lessor",cluster="eu"', None) | cluster('job="lessor",cluster="us"'),
+        {LEADER: {5: 1}, f'{LEADER} cluster="eu"': {5: 1}},
+    ),
+    "one cluster's nodes are all down": (
+        cluster(PROD_NODES, is_up=False) | cluster(STAGING_NODES),
+        {LEADER: {5: 1}, f"{LEADER} {PROD}": {5: 1}},
+    ),
+    "a cluster with its own job has no leader": (
+        cluster('job="lessor-prod"', None) | cluster(STAGING_NODES),
+        {LEADER: {5: 1}},
+    ),
+    "no node is a target": ({'up{job="other"}': "1x30"}, {LEADER: {5: 1}}),
+    "three nodes without a leader raise one alert": (cluster('job="lessor"', None), {LEADER: {5: 1}}),
+    "each node has its own zone": (cluster(f'{PROD_NODES},zone="z#",pod="p#"'), {LEADER: {5: 0}}),
+    "one cluster loses leases": (
+        cluster(PROD_NODES, more={'lessor_losses_total reason="expired"': "0+9x30"}) | cluster(STAGING_NODES),
+        {f"LessorLeasesLost {PROD}": {12: 1}},
+    ),
+    "one cluster has slow disks": (
+        cluster(PROD_NODES, more=commits("0x30", "0+10x30"))
+        | cluster(STAGING_NODES, more=commits("0+9000x30", "0+9000x30")),
+        {f"LessorJournalSlow {PROD}": {15: 3}},
+    ),
+    "one cluster keeps changing its leader": (
+        cluster(PROD_NODES, more={"lessor_leader_changes_total": "0+1x30"}) | cluster(STAGING_NODES, leader=3),
+        {"LessorLeaderChangesOften": {15: 1}},
+    ),
+}
+
+
 def test_every_rule_has_a_scenario():
     groups = yaml.safe_load(RULES.read_text(encoding="utf-8"))["groups"]
     tested = {alert for alert, _, _ in TROUBLES} | {alert for _, alerts in STORIES.values() for alert in alerts}
-    assert {rule["alert"] for group in groups for rule in group["rules"]} == tested
+    assert {rule["alert"] for group in groups for rule in group["rules"]} == tested | {SPREAD}  # which is in SITES
 
 
 @pytest.mark.deep
@@ -173,7 +322,7 @@ def test_each_trouble_fires_exactly_its_alert(tmp_path):
 
 @pytest.mark.deep
 @pytest.mark.parametrize("name", STORIES)
-def test_silence_never_looks_like_running_work(tmp_path, name):
+def test_the_alerts_on_work_begin_and_end_on_time(tmp_path, name):
     check(tmp_path, [tell(name, *STORIES[name])])
 
 
@@ -189,17 +338,65 @@ def test_a_job_of_application_workers_is_not_taken_for_an_exporter(tmp_path):
 
 
 @pytest.mark.deep
-def test_an_old_reading_of_another_exporter_proves_no_retirement(tmp_path):
-    test = tell("two exporters", "--------xxxxxxxx", {WORK: "_____ ##########", UNKNOWN: "_______  #######"})
+def test_a_warning_remains_if_one_exporter_dies_and_the_other_is_cut_off(tmp_path):
+    test = tell("two exporters", "--------xxxxxxxx", {WORK: "_____ ###### ___", UNKNOWN: "_______  #######"})
     other = tell("", ".===============", {})["input_series"]
     test["input_series"] += [each | {"series": each["series"].replace("web1", "web2")} for each in other]
     check(tmp_path, [test])
 
 
-def check(tmp_path, tests):
+@pytest.mark.deep
+@pytest.mark.parametrize("name", SITES)
+def test_alerts_tell_clusters_and_degrees_of_failure_apart(tmp_path, name):
+    series, expected = SITES[name]
+    checks = [count_firing(selector, *each) for selector, counts in expected.items() for each in counts.items()]
+    check(tmp_path, [with_values(series, checks)])
+
+
+@pytest.mark.deep
+def test_the_manuals_rule_fires_from_a_failed_run_until_a_success(tmp_path):
+    blocks = re.findall(r"```yaml\n(.*?)```", page_with("alert: InvoicesFailed").text, re.DOTALL)
+    (added,) = [yaml.safe_load(block) for block in blocks if "InvoicesFailed" in block]
+    rules = tmp_path / "rules.yml"
+    rules.write_text(json.dumps({"groups": [{"name": "jobs", "rules": added}]}))
+    series = {
+        f'lessor_job_failures{{{WEB1},name="invoices"}}': "0 0 1 stale 1 2 0",
+        f'lessor_job_failures{{{WEB1},name="other"}}': "1x6",
+    }
+    checks = [count_firing('InvoicesFailed env="prod"', *each) for each in enumerate([0, 0, 1, 1, 1, 1, 0])]
+    check(tmp_path, [with_values(series, checks)], rules)
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize(
+    ("series", "shown"),
+    [
+        pytest.param(exporter(WEB1, "1x30"), 0, id="healthy"),
+        pytest.param(exporter(WEB1, owned="9x30"), 3, id="short of capacity"),
+        pytest.param(exporter(WEB1, failing="1x30"), 0, id="failing"),
+        pytest.param(exporter(WEB1, "1x30", listed="12x9 0x20", owned="12x9 0x20"), 0, id="emptied"),
+        pytest.param(exporter(WEB1, "1x9 0x20", listed="12x9 0x20", owned="12x9 0x20"), 12, id="stopped"),
+        pytest.param(exporter(WEB1, listed="0x30", owned="0x30"), 1, id="stopped long ago"),
+    ],
+)
+def test_the_graph_of_shards_without_an_owner(tmp_path, series, shown):
+    panels = json.loads(RULES.with_name("dashboard.json").read_text(encoding="utf-8"))["panels"]
+    (query,) = [panel["targets"][0]["expr"] for panel in panels if panel["title"] == "Shards without an owner"]
+    samples = [{"labels": '{lessor_namespace="shop",name="feeds"}', "value": shown}]
+    expected = {"expr": query.replace("$work_job", "lessor-work"), "eval_time": "25m", "exp_samples": samples}
+    check(tmp_path, [with_values(series, [expected])])
+
+
+@pytest.mark.parametrize("snippet", ["## Prometheus and Grafana", "## Alerting"])
+def test_the_printed_configurations_scrape_as_often_as_grafana_assumes(snippet):
+    block = page_with(snippet).text.partition(snippet)[2].partition("```yaml\n")[2].partition("```")[0]
+    assert {job["scrape_interval"] for job in yaml.safe_load(block)["scrape_configs"]} == {"15s"}
+
+
+def check(tmp_path, tests, rules=RULES):
     if not shutil.which("promtool"):
         pytest.skip("promtool is not installed")
     file = tmp_path / "tests.yml"
-    file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": tests}))
+    file.write_text(json.dumps({"rule_files": [str(rules)], "tests": tests}))
     done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
