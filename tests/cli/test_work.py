@@ -4,7 +4,7 @@ import json
 import shlex
 import threading
 import time
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 
@@ -47,6 +47,31 @@ def spreading(client, name="feeds", shards=range(4), **options):
         yield
     finally:
         done.set()
+        thread.join()
+
+
+@contextmanager
+def crowding(service, monkeypatch, kind):
+    """Have calls wait for more rate limits or semaphores than a reading examines."""
+    for flavor in ("aio", "sync"):
+        monkeypatch.setattr(f"lessor.client.{flavor}.wait_inspector.THROTTLES_MAX", 1)
+
+    def wait(name):
+        with suppress(lessor.LessorError), enter(crawler, name):
+            pass
+
+    def enter(client, name):
+        return client.rate_limit(name, 1, per="1h") if kind == "limit" else client.semaphore(name, 1, ttl=600)
+
+    names = ["site-1", "site-2"]
+    threads = [threading.Thread(target=wait, args=(name,)) for name in names]
+    with lessor.connect(service) as first, ExitStack() as held, lessor.connect(service) as crawler:
+        for name, thread in zip(names, threads, strict=True):
+            held.enter_context(enter(first, name))
+            thread.start()
+        until(lambda: WorkReader(crawler).read().gaps, "the calls wait")
+        yield
+    for thread in threads:
         thread.join()
 
 
@@ -197,6 +222,18 @@ def test_every_view_says_when_its_reading_is_incomplete(client, ask, monkeypatch
     assert (listed.code, listed.json["complete"], "incomplete" in listed.err) == (exit_codes.OK, False, True)
     assert ["incomplete" in text for _, text in list_findings(ask)[1]] == [True]
     assert until(lambda: "incomplete" in ask("top", "--once").out, "top has polled")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["limit", "semaphore"])
+def test_omitted_limits_are_mentioned_but_are_no_warning(service, ask, monkeypatch, kind):
+    with crowding(service, monkeypatch, kind):
+        listed = ask("ls", "--work", "--json")
+        assert (listed.json["complete"], "rate limits may be omitted" in listed.err) == (False, True)
+        assert until(lambda: "rate limits may be omitted" in ask("top", "--once").out, "top has polled")
+        findings = list_findings(ask)[1]
+    assert {level for level, _ in findings} == {"good"}
+    assert "rate limits may be omitted" in findings[-1][1]
 
 
 @pytest.mark.slow

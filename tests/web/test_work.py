@@ -25,7 +25,7 @@ from lessor.web.api import work as work_api
 from lessor.web.work import monitor
 
 from ..cli.commands import run_main
-from ..cli.test_work import make_run, record_job, spreading, store
+from ..cli.test_work import crowding, make_run, record_job, spreading, store
 from ..docs.manual import page_with
 from ..support.nodes import node_ports, running_node, wait_ports_released
 from ..support.waiting import until
@@ -128,6 +128,19 @@ def test_the_routes_give_the_verdicts_of_the_command_line(service, client, web, 
 
 
 @pytest.mark.slow
+def test_failed_runs_are_exported_before_the_job_is_overdue(client, web):
+    failures = ("lessor_job_failures", "default", "invoices")
+    job = client.singleton("invoices", overdue_after="32d", ttl=600)(lambda divisor: 1 / divisor)
+    for _ in range(2):
+        with pytest.raises(ZeroDivisionError):
+            job(0)
+    samples = scrape_reading(web)
+    assert (samples[failures], samples["lessor_work_healthy", "job", "default", "invoices"]) == (2, 1)
+    job(1)
+    until(lambda: scrape(web)[failures] == 0, "the success has reset the count")
+
+
+@pytest.mark.slow
 def test_work_is_selected_and_retired_by_its_namespace(service, client, web, capfd):
     with lessor.connect(service, "shop") as shop:
         for each in (client, shop):
@@ -157,7 +170,7 @@ def test_a_scrape_never_waits_for_a_reading(client, web, readings, monkeypatch):
     monkeypatch.setattr(work_api, "FIRST_READING_S", 0)
     assert call_api(web, "GET", "/api/work")["complete"] is False
     readings.may_finish.set()
-    assert len(scrape_reading(web)) == 4
+    assert len(scrape_reading(web)) == 5
 
 
 @pytest.mark.slow
@@ -187,6 +200,18 @@ def test_an_incomplete_reading_says_so(client, web, monkeypatch, caplog):
     assert (listed["complete"], listed["gaps"]) == (False, ["only 1 jobs and spreads are read"])
     assert scrape(web)[COMPLETE] == 0
     assert caplog.text.count("incomplete: only 1 jobs") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["limit", "semaphore"])
+def test_omitted_limits_make_only_the_list_incomplete(service, client, web, monkeypatch, caplog, kind):
+    record_job(client, "report")
+    with crowding(service, monkeypatch, kind):
+        listed = call_api(web, "GET", "/api/work")
+        assert (listed["complete"], ["rate limits" in gap for gap in listed["gaps"]]) == (False, [True])
+        assert (scrape(web)[COMPLETE], "incomplete" in caplog.text) == (1, False)
+        store(client, to_record_path(("report",)), b"damaged")
+        until(lambda: not scrape(web)[COMPLETE], "a job is missing too")
 
 
 @pytest.mark.slow

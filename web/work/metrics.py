@@ -35,13 +35,16 @@ def render(reading: Reading, age_s: float) -> bytes:
 def _collect(reading: Reading, age_s: float) -> Iterator[Metric]:
     yield GaugeMetricFamily("lessor_work_reading_age_seconds", "Time since the last successful reading began.", age_s)
     yield GaugeMetricFamily(
-        "lessor_work_reading_complete", "Whether that reading covered all the work: 1 or 0.", not reading.gaps
+        "lessor_work_reading_complete",
+        "Whether that reading covered all jobs and spreads: 1 or 0.",
+        not reading.serious_gaps,
     )
     healthy = _gauge("work_healthy", "0 if the job or spread needs attention, and otherwise 1.", "kind")
     shards = _gauge("spread_shards", "Shards that the spread's replicas list.")
     owned = _gauge("spread_shards_owned", "Shards that a responsive replica holds.")
     failing = _gauge("spread_shards_failing", "Shards whose handlers keep failing.")
     success = _gauge("job_last_success_timestamp_seconds", "When the job last succeeded, or 0 if it never has.")
+    failures = _gauge("job_failures", "Runs that have failed or been killed since the job last succeeded.")
     for work in reading.work:
         labels = _get_labels(work)
         if isinstance(work, SpreadStatus):
@@ -50,10 +53,11 @@ def _collect(reading: Reading, age_s: float) -> Iterator[Metric]:
             failing.add_metric(labels, work.failing)
         elif isinstance(work, JobStatus):
             success.add_metric(labels, (work.succeeded_ms or 0) / 1000)
+            failures.add_metric(labels, work.record.failures)
         else:
             continue
         healthy.add_metric([*labels, get_kind(work)], not needs_attention(work))
-    yield from (healthy, shards, owned, failing, success)
+    yield from (healthy, shards, owned, failing, success, failures)
 
 
 def _gauge(name: str, help_text: str, *labels: str) -> GaugeMetricFamily:

@@ -108,7 +108,7 @@ class WorkMonitor:
             else:
                 self._latest = Latest(reading, began_ms)
                 pause_s = compute_pause(reading, reader.slices_scanned - slices)
-                if (problem := "; ".join(reading.gaps)) and problem != earlier:
+                if (problem := "; ".join(reading.serious_gaps)) and problem != earlier:
                     log.warning("the reading of the work is incomplete: %s", problem)
             if earlier and not problem:
                 log.info("all the work can be read again")

@@ -29,8 +29,8 @@ def check_work(cluster: ProbedCluster) -> list[Finding]:
         findings.append(Finding(WARNING, WORK, text, f"{advise(work)}; see `{show}`"))
     if more := len(troubled[WARNINGS_MAX:]):
         findings.append(Finding(WARNING, WORK, f"more jobs and spreads need attention: {more}", f"see `{ls}`"))
-    if reading.gaps:
-        text = f"the reading of spreads, jobs and rate limits is incomplete: {'; '.join(reading.gaps)}"
+    if reading.serious_gaps:
+        text = f"the reading of spreads, jobs and rate limits is incomplete: {'; '.join(reading.serious_gaps)}"
         findings.append(Finding(WARNING, WORK, text, f"if time ran out, raise --request-timeout, or use `{ls}`"))
     for state, noun, effect in (
         (State.STOPPED, "spread", "without replicas"),
@@ -40,7 +40,7 @@ def check_work(cluster: ProbedCluster) -> list[Finding]:
             findings.append(
                 Finding(GOOD, WORK, f"{pluralize(len(names), noun)} {effect}: {abbreviate(names)}", f"see `{ls}`")
             )
-    return findings
+    return findings + [Finding(GOOD, WORK, gap, "`lessor show` reads any one name") for gap in reading.limit_gaps]
 
 
 def _format_name(work: Work) -> str:

@@ -33,10 +33,20 @@ Work: TypeAlias = JobStatus | SpreadStatus | LimitStatus
 
 @frozen
 class Reading:
-    """The work, with whatever needs attention first. `gaps` says why some may be missing."""
+    """The work, with whatever needs attention first.
+
+    `serious_gaps` says why a job or a spread may be missing, and `limit_gaps` why only a rate limit may be. The latter
+    hide no trouble, because a rate limit never needs attention.
+    """
 
     work: tuple[Work, ...]
-    gaps: tuple[str, ...] = ()
+    serious_gaps: tuple[str, ...] = ()
+    limit_gaps: tuple[str, ...] = ()
+
+    @property
+    def gaps(self) -> tuple[str, ...]:
+        """Every reason why a listing of this work may be incomplete."""
+        return self.serious_gaps + self.limit_gaps
 
 
 def get_kind(work: Work) -> str:
