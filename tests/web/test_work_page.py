@@ -133,6 +133,41 @@ def test_a_spread_shows_its_replicas_until_it_stops(
     check(page, "#work-spread", "stopped", "no replica is running", "start its replicas", "To retire it")
 
 
+@pytest.mark.parametrize("width", [400, 1_200, 1_301, 1_351])
+def test_the_header_says_that_it_is_the_cluster_that_is_healthy(page: Page, web: WebClient, width: int) -> None:
+    spread = make_item("spread", "feeds", state="stopped", needs_attention=True, spread={"replicas": []})
+    nodes = {"healthy": True, "leader": 1, "nodes": [], "conditions": []}
+    with stub_api(page, "nodes", nodes), stub_api(page, "work", make_reading(spread)):
+        page.open(f"http://{web.address}/work", width)
+        check(page, ROWS, "stopped")
+        check(page, "#status", "cluster healthy")
+        brand = page.box(".brand")
+        assert page.box("#theme")["y"] < brand["y"] + brand["height"]  # the header has not wrapped
+
+
+@pytest.mark.parametrize(("healthy", "summary"), [(1, "list failing"), (9, "2 with a failing list")])
+def test_a_failing_list_is_shown_apart_from_the_handlers(
+    page: Page, web: WebClient, healthy: int, summary: str
+) -> None:
+    ready = {"state": "ready", "shards": 2, "capacity": None, "failing": 0, "example": None, "list_failure": None}
+    stuck = {"failing": 1, "example": {"shard": ["news"], "error": "no progress", "failing_for": 900}}
+    replicas = [
+        *[ready | {"holder": f"worker-{index}"} for index in range(healthy)],
+        ready | {"holder": "raises", "list_failure": {"error": NAME, "failing_for": 7_200}},
+        ready | stuck | {"holder": "hangs", "list_failure": {"error": "no return", "failing_for": 10_800}},
+    ]
+    with stub_api(page, "work", make_reading(make_item("spread", "feeds", spread={"replicas": replicas}))):
+        page.open(f"http://{web.address}/work", 400)
+        check(page, ROWS, summary)
+        page.click(f"{ROWS} a")
+        check(page, "#work-spread tbody", ESCAPED)
+        lists = page.texts("#work-spread [data-title='List of shards']")
+        assert [(ESCAPED in text, "for 2 h" in text) for text in lists[:2]] == [(True, True), (False, False)]
+        assert ("no return" in lists[1], lists[2:]) == (True, [""] * healthy)
+        handlers = page.texts("#work-spread [data-title='Failing handlers']")
+        assert (handlers[0], "no progress" in handlers[1], "no return" in handlers[1]) == ("0", True, False)
+
+
 def test_work_without_history_is_not_called_unused(page: Page, web: WebClient) -> None:
     spread = make_item("spread", "feeds", state="stopped", spread={"replicas": []})
     with stub_api(page, "work", make_reading(spread)):

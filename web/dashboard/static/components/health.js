@@ -29,7 +29,7 @@ export function statusBadge({ data, error }) {
   if (findMissingRight()) return levelBadge("warning", `missing right · ${leader}`);
   if (nodesDown) return levelBadge("warning", `${formatCount(nodesDown, "node")} down · ${leader}`);
   if (warnings) return levelBadge("warning", `${formatCount(warnings, "warning")} · ${leader}`);
-  return levelBadge("good", `healthy · ${leader}`);
+  return levelBadge("good", html`cluster healthy<span class="optional"> · ${leader}</span>`);
 }
 
 /** Explain why the rest of the page is out of date or incomplete. */

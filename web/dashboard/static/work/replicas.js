@@ -8,7 +8,8 @@ import { html, nothing } from "../lib/view.js";
 const MAX_NAMED = 5;
 
 const isUnresponsive = (replica) => replica.state === "unresponsive";
-const isTroubled = (replica) => isUnresponsive(replica) || replica.failing > 0;
+const hasFailingList = (replica) => Boolean(replica.list_failure);
+const isTroubled = (replica) => isUnresponsive(replica) || replica.failing > 0 || hasFailingList(replica);
 const troubledFirst = (replicas) => replicas.toSorted((a, b) => isTroubled(b) - isTroubled(a));
 const getMaxLoad = (replicas) => Math.max(...replicas.map((replica) => replica.shards));
 const holderName = (replica) => html`<bdi>${escapeInvisible(replica.holder)}</bdi>`;
@@ -25,6 +26,7 @@ function loadList(replicas) {
       <span>
         ${holderName(replica)} ${replica.state === "ready" ? nothing : replicaState(replica)}
         ${replica.failing ? levelBadge("fault", `${formatNumber(replica.failing)} failing`) : nothing}
+        ${hasFailingList(replica) ? levelBadge("fault", "list failing") : nothing}
       </span>
       ${load(replica, maxLoad)}
     </li>
@@ -52,6 +54,7 @@ function loadChart(replicas) {
       ${formatCount(replicas.length, "replica")} with
       ${min < max ? `${formatNumber(min)} to ` : ""}${formatCount(max, "shard")} each
       ${countBadge(isUnresponsive, "unresponsive")} ${countBadge((replica) => replica.failing, "with failing handlers")}
+      ${countBadge(hasFailingList, "with a failing list")}
     </small>
   `;
 }
@@ -66,6 +69,9 @@ export function replicasTable({ replicas }, age) {
     { title: "Shards", cell: (replica) => load(replica, maxLoad) },
     { title: "Failing handlers", cell: (replica) => describeFailures(replica, age) },
   ];
+  if (replicas.some(hasFailingList)) {
+    columns.push({ title: "List of shards", cell: (replica) => describeListFailure(replica, age) });
+  }
   return html`
     <div class="scrolls" tabindex="0" role="group" aria-label="Replicas">
       ${table({ columns, rows: troubledFirst(replicas), key: (_, index) => index })}
@@ -97,5 +103,14 @@ function describeFailures({ failing, example }, age) {
     ${levelBadge("fault", formatNumber(failing))} for up to ${formatDuration(failing_for + age)}:
     <bdi>${error ? escapeInvisible(error) : "returns early"}</bdi> in shard
     <bdi>${shard.length ? formatPath(shard) : "?"}</bdi>
+  `;
+}
+
+/** An empty cell claims nothing, because a replica of an earlier release does not report on its list. */
+function describeListFailure({ list_failure }, age) {
+  if (!list_failure) return nothing;
+  const { error, failing_for } = list_failure;
+  return html`
+    ${levelBadge("fault", "failing")} for ${formatDuration(failing_for + age)}: <bdi>${escapeInvisible(error)}</bdi>
   `;
 }
