@@ -108,6 +108,19 @@ def test_the_time_in_which_an_outage_stops_a_handler_does_not_count(outage_ms):
     assert (seen, list_warnings(fleet), fleet.starts) == (set(), [], ["a", "a"])
 
 
+def test_a_handler_has_its_full_time_again_once_its_lease_is_out_of_jeopardy(fleet):
+    (process,) = fleet.start(1, ["a"])
+    (run,) = process.runs
+    fleet.run(OVERDUE_MS // 2)
+    process.is_cut_off = True
+    fleet.until(lambda: not process.runs)
+    process.is_cut_off = False
+    fleet.until(lambda: process.runs)
+    assert [each.lease for each in process.runs] == [run.lease]
+    assert work(fleet, OVERDUE_MS - 2_000) == set()
+    assert work(fleet, 2 * REPORT_MS)
+
+
 def test_a_handler_that_hangs_through_an_outage_is_still_reported(fleet):
     (process,) = fleet.start(1, ["a"], stop_ms=None)
     process.is_cut_off = True
