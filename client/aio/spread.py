@@ -71,7 +71,8 @@ async def spread(
         overdue_after: the longest acceptable time between two calls of `shard.lease.progress()`. A handler that takes
             longer makes the spread `failing` until its next call, but it keeps its shard, and is not stopped. The time
             runs across the handler's restarts. It begins again when the shard moves, or after an outage has stopped
-            the handler. It is checked every five seconds.
+            the handler. Make it longer than a step plus the TTL, or a step that waits for lessor in an outage can be
+            reported. It is checked every five seconds, and does not shorten the report of repeated exceptions.
         until: an event that ends the call.
         client: the client to use instead of the default one.
 

@@ -40,6 +40,8 @@ def advise(work: Work) -> str:
         return "nothing, if the calls can wait this long; otherwise make fewer, or raise the limit"
     if work.state == State.STOPPED:
         return "start its replicas"
+    if not work.is_listed and work.reports:
+        return _advise_on_failure(*work.reports[0])
     if not work.is_listed:
         return "if this lasts, read the replicas' logs; the function that lists the shards may fail or hang"
     if work.cause in (None, Cause.STUCK) and work.state in (State.MOVING, State.UNOWNED) and _find_strangers(work):
@@ -113,7 +115,8 @@ def _summarize_spread(spread: SpreadStatus) -> str:
     if spread.state == State.STOPPED:
         return "no replica is running"
     if not spread.is_listed:
-        return "no replica has listed its shards"
+        failures = [f"; failing {describe_failures(report, spread.clock_ms)}" for _, report in spread.reports[:1]]
+        return "".join(["no replica has listed its shards", *failures])
     text, replicas = f"{spread.owned} of {pluralize(spread.shards, 'shard')} owned", spread.replicas
     if spread.cause == Cause.CAPACITY:
         takers = [

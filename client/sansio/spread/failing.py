@@ -8,7 +8,7 @@ from typing import Final
 
 from ..extensions.alarm import Alarm
 from ..protocol import Protocol
-from .formats import NO_PROGRESS, Failures, Key, Paths
+from .formats import NO_PROGRESS, NO_RETURN, Failures, Key, Paths
 from .host import Failure, Run
 from .progress import ProgressWatch
 from .report_size import shorten
@@ -18,6 +18,9 @@ FAILURES_MIN: Final = 3
 
 RECOVERY_MS: Final = 30_000
 """How long a run must last for the earlier failures to be forgotten."""
+
+HANG_MS: Final = 120_000
+"""How long one call of the list's function may take. Unlike an exception, a single such call is reported."""
 
 REPORT_MS: Final = 5_000
 """The minimum interval between two reports. Each one is a write, and wakes the planner."""
@@ -99,9 +102,13 @@ class FailingHandlers:
         if failure is None:
             self._list_streak = None
             self._report_soon()
-        else:
-            self._list_streak = self._list_streak or _Streak((), self._estimate_clock_ms())
-            self._count(self._list_streak, failure)
+            return
+        has_hung = failure.error == NO_RETURN
+        since_ms = max(0, self._estimate_clock_ms() - (HANG_MS if has_hung else 0))
+        streak = self._list_streak = self._list_streak or _Streak((), since_ms)
+        if has_hung:
+            streak.count += FAILURES_MIN
+        self._count(streak, failure)
 
     def forget(self, key: Key) -> None:
         """Drop a shard's failures, as when it has left this replica."""

@@ -6,7 +6,7 @@ from typing import Final
 from ...states import LeaseState
 from .formats import Key
 from .host import Run
-from .problems import Problems
+from .problems import REPEAT_MS, Problems
 
 OVERDUE: Final = (
     "the handler has not called `shard.lease.progress()` within `overdue_after`; it keeps its shard, so see where it "
@@ -27,6 +27,7 @@ class ProgressWatch:
     def __init__(self, overdue_ms: int, problems: Problems) -> None:
         self._overdue_ms = overdue_ms
         self._problems = problems
+        self._count_at_ms = 0  # from when on the overdue shards are only counted
         self._watches: dict[Key, _Watch] = {}
 
     @property
@@ -48,16 +49,24 @@ class ProgressWatch:
         self._watches.pop(key, None)
 
     def find_overdue(self, now_ms: int) -> dict[Key, tuple[Run, int]]:
-        """Return the overdue shards, each with the time of its last progress, and log those that are new."""
-        overdue = {}
+        """Return the overdue shards, each with the time of its last progress, and log what has changed.
+
+        A shard stays overdue if its lease is lost, because a handler that hangs still keeps it from running.
+        """
+        overdue, has_recovered = {}, False
         for key, watch in self._watches.items():
             lease = watch.run.lease
-            if lease.has_ended or lease.progress_at_ms != watch.stuck_since_ms:
-                watch.stuck_since_ms = None
+            if watch.stuck_since_ms not in (None, lease.progress_at_ms):
+                watch.stuck_since_ms, has_recovered = None, True
             is_late = now_ms - max(lease.progress_at_ms, watch.resumed_ms) > self._overdue_ms
             if watch.stuck_since_ms is None and is_late and lease.state is LeaseState.HELD:
                 watch.stuck_since_ms = lease.progress_at_ms
                 self._problems.add("overdue", OVERDUE, watch.run.item.path)
+                self._count_at_ms = now_ms + REPEAT_MS
             if watch.stuck_since_ms is not None:
                 overdue[key] = watch.run, watch.stuck_since_ms
+        if overdue and now_ms >= self._count_at_ms:
+            self._problems.add("still overdue", f"handlers that are still making no progress: {len(overdue)}")
+        elif has_recovered and not overdue:
+            self._problems.add("progress", "every handler is making progress again")
         return overdue

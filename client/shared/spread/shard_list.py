@@ -8,6 +8,7 @@ from typing import Final
 from ....core.text import format_name
 from ...clock import now_ms
 from ...runtime import green
+from ...sansio.spread.failing import HANG_MS
 from ...sansio.spread.formats import NO_RETURN, Key, Paths
 from ...sansio.spread.host import Failure, Item
 from .failure_log import describe_failure, identify_failure
@@ -44,6 +45,7 @@ class ShardList:
         self._label = format_name(paths.root)
         self._names: object = None  # the last valid list
         self._warn_at_ms: int | None = None  # while a call is in progress
+        self._hangs_at_ms: int | None = None  # likewise, until that has been reported
         self._problem: int | str | None = None  # identifies the failure that was logged last
         self._logged_at_ms = 0
 
@@ -58,21 +60,24 @@ class ShardList:
         Each list is also read and checked within `around_call`, since it may be a lazy query.
         """
         while not self._ended.is_set():
-            self._warn_at_ms = now_ms() + SLOW_MS
+            self._warn_at_ms, self._hangs_at_ms = now_ms() + SLOW_MS, now_ms() + HANG_MS
             with around_call():
                 refusal = self._refresh(on_change)
             if refusal is not None:
                 on_refusal(refusal)
                 return
-            self._warn_at_ms = None
+            self._warn_at_ms = self._hangs_at_ms = None
             self._ended.wait(REFRESH_S)
 
     def warn_if_slow(self) -> None:
         """Call this regularly from another thread."""
+        if (hangs_at_ms := self._hangs_at_ms) is not None and now_ms() >= hangs_at_ms:
+            self._hangs_at_ms = None
+            self._report(Failure(NO_RETURN))
+            self._problem = self._problem or "slow"  # only now, so that a call that has just returned cannot miss it
         if (warn_at_ms := self._warn_at_ms) is not None and now_ms() >= warn_at_ms:
             self._problem = self._problem or "slow"
             self._warn_at_ms = now_ms() + REPEAT_MS
-            self._report(Failure(NO_RETURN))  # so the third warning, after about two minutes, makes the spread failing
             message = "spread %s: the function that lists the shards has not returned, so %s; give it a timeout"
             log.warning(message, self._label, self._effect)
 

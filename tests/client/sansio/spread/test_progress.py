@@ -2,9 +2,10 @@
 
 import pytest
 
-from lessor.client.sansio.spread.failing import RECOVERY_MS, REPORT_MS
-from lessor.client.sansio.spread.formats import NO_PROGRESS, Failures
+from lessor.client.sansio.spread.failing import HANG_MS, RECOVERY_MS, REPORT_MS
+from lessor.client.sansio.spread.formats import NO_PROGRESS, NO_RETURN, Failures
 from lessor.client.sansio.spread.host import Failure
+from lessor.client.sansio.spread.problems import REPEAT_MS
 
 from .fleet import TTL_MS, Fleet
 from .test_failing import RAISED, fail, read_report, read_reports
@@ -50,6 +51,12 @@ def test_a_stuck_shard_is_named_until_it_makes_progress_and_is_left_running(flee
     assert (process.runs, len(list_warnings(fleet))) == (runs, 1)
     work(fleet, REPORT_MS + 1_000, "a", "b")
     assert read_report(fleet) == Failures()
+    _, *counts, last = fleet.warnings
+    assert (set(counts), last) == (
+        {"handlers that are still making no progress: 1"},
+        "every handler is making progress again",
+    )
+    assert len(counts) <= 5 * OVERDUE_MS // REPEAT_MS
 
 
 def test_many_stuck_shards_are_counted_in_one_warning(fleet):
@@ -130,6 +137,14 @@ def test_a_handler_that_hangs_through_an_outage_is_still_reported(fleet):
     assert read_report(fleet).error == NO_PROGRESS
 
 
+def test_a_handler_that_hangs_stays_in_the_report_when_its_lease_is_lost(fleet):
+    (process,) = fleet.start(1, ["a"], stop_ms=None)
+    fleet.run(2 * OVERDUE_MS)
+    for process.is_cut_off in (True, False):
+        fleet.run(3 * TTL_MS)
+    assert ([run.lease.has_ended for run in process.runs], read_report(fleet).shard) == ([True], ("a",))
+
+
 def fail_list(process, times, failure=RAISED):
     for _ in range(times):
         process.do(process.replica.on_list_outcome, failure)
@@ -147,6 +162,16 @@ def test_three_failures_of_the_list_in_a_row_are_reported_until_it_returns():
     assert (report.is_about_list, report.handlers, report.error, process.names) == (True, 0, RAISED.error, {"a"})
     fail_list(process, 1, None)
     assert read_report(fleet) == Failures()
+
+
+def test_one_call_of_the_list_that_hangs_is_reported_from_its_start():
+    fleet = Fleet()
+    (process,) = fleet.start(1, ["a"])
+    fleet.commit()
+    began_ms = fleet.service.state.clock_ms
+    fleet.run(HANG_MS)
+    fail_list(process, 1, Failure(NO_RETURN))
+    assert (read_report(fleet).error, read_report(fleet).since_ms) == (NO_RETURN, pytest.approx(began_ms, abs=200))
 
 
 def test_failing_handlers_take_the_place_of_a_failing_list():

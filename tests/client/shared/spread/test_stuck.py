@@ -3,13 +3,14 @@
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 
 import pytest
 
 import lessor
 from lessor.client.ops.work import serialize_work
 from lessor.client.sansio.spread import failing, shards
+from lessor.client.sansio.spread.formats import Paths
 from lessor.client.shared.spread import shard_list
 from lessor.client.sync.work_reader import WorkReader
 
@@ -118,8 +119,7 @@ def test_a_failing_list_is_reported_and_then_clears(client, replica, monkeypatch
     with replica(api, list_feeds, bool):
         wait_for(client, "ok")
         if error == "no return":
-            monkeypatch.setattr(shard_list, "SLOW_MS", 100)
-            monkeypatch.setattr(shard_list, "REPEAT_MS", 0)
+            monkeypatch.setattr(shard_list, "HANG_MS", 100)
         is_broken.set()
         try:
             work = wait_for(client, "failing")
@@ -133,15 +133,29 @@ def test_a_failing_list_is_reported_and_then_clears(client, replica, monkeypatch
 
 
 @pytest.mark.slow
-def test_a_list_that_fails_from_the_start_does_not_disturb_its_replica(client, replica):
-    calls = []
-
-    def list_feeds():
-        calls.append(None)
-        return ["news"] if len(calls) > 20 else 1 / 0
-
-    with replica("blocking", list_feeds, bool):
+def test_a_list_that_fails_from_the_start_is_reported_with_its_error(client, replica):
+    is_cured = threading.Event()
+    with replica("blocking", lambda: ["news"] if is_cured.is_set() else 1 / 0, bool):
+        work = wait_for(client, "failing")
+        assert ("ZeroDivisionError" in work["details"], "host-1" in work["remedy"]) == (True, True)
+        is_cured.set()
         wait_for(client, "ok")
+
+
+def test_the_warnings_about_a_slow_list_are_not_failures(monkeypatch):
+    monkeypatch.setattr(shard_list, "SLOW_MS", 0)
+    monkeypatch.setattr(shard_list, "REPEAT_MS", 0)
+    reports, ended = [], threading.Event()
+
+    def list_slowly():
+        for _ in range(5):
+            follower.warn_if_slow()
+        ended.set()
+        return []
+
+    follower = shard_list.ShardList(list_slowly, Paths(("feeds",)), ended=ended, report=reports.append)
+    follower.follow(len, print, nullcontext)
+    assert not any(reports)
 
 
 @pytest.mark.slow
