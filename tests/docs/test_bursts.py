@@ -36,7 +36,7 @@ BURST = 60
 STUBS = """
 import types, lessor
 account_id = 7
-charge = train = print = work
+charge = export = print = work
 shop = types.SimpleNamespace(call_api=work)
 """
 FATAL_WORK = "import signal\ndef work(*args, **kwargs): signal.raise_signal(signal.SIGKILL)"
@@ -73,11 +73,11 @@ def retried(call: Callable[[], Any]) -> Any:
 
 
 def common_job(snippet: str) -> str:
-    [job] = [job for job in example("# Take turns.").text.split("\n\n") if snippet in job]
+    [job] = [job for job in example("# Take turns. A web").text.split("\n\n\n") if snippet in job]
     return job.replace(": ...", ": work()") + "\n"
 
 
-@pytest.mark.parametrize("call", ["lock(", "lock_any("])
+@pytest.mark.parametrize("call", ["lessor.lock(", "semaphore("])
 def test_every_caller_gets_its_turn(call: str, names: dict[str, Any]) -> None:
     kill_a_worker_in(common_job(call))
     burst(lambda: retried(lambda: exec(common_job(call), dict(names))))

@@ -39,10 +39,10 @@ with lessor.lock("job", ttl=3600) as lease:
 
 def test_the_first_example_of_the_readme_runs_as_pasted(directory, monkeypatch):
     monkeypatch.setenv("LESSOR_ENDPOINTS", f"local:{Path.cwd() / 'locks'}")
-    block = next(block for block in manual.PAGES["README.md"].examples if block.language == "python")
-    done = run(sys.executable, "-i", text=block.text + "\n")
-    assert "fencing token: 1" in done.stdout, done.stderr
-    assert "safe to work until" in done.stdout
+    blocks = [block.text for block in manual.PAGES["README.md"].examples if block.language == "python"]
+    done = run(sys.executable, "-i", text="\n".join([*blocks, ""]))
+    assert "fencing token: 2" in done.stdout, done.stderr
+    assert "start a five-second step by" in done.stdout
     assert "Traceback" not in done.stderr
     assert directory.is_serving(), "the node outlives its starter, and keeps none of its pipes"
 
