@@ -1,4 +1,4 @@
-"""Releases 0.10.0 and 0.11.0 have the same state version, so they must open whatever this release has stored."""
+"""The releases from 0.10.0 on have the same state version, so they must open whatever this release has stored."""
 
 import os
 import subprocess
@@ -19,7 +19,9 @@ from ..support.upgrades import wait_for_upgrade
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(scope="module", params=["0.11.0", pytest.param("0.10.0", marks=pytest.mark.deep)])
+@pytest.fixture(
+    scope="module", params=["0.12.0", *[pytest.param(it, marks=pytest.mark.deep) for it in ("0.11.0", "0.10.0")]]
+)
 def release(request):
     return request.param
 
