@@ -31,6 +31,10 @@ apply only to the command of that name:
   data = "/var/lib/lessor"
 
 Unknown keys and invalid values are reported with their line number.
+
+A path in the file may contain ~, $NAME and, on Windows, %NAME%. They are expanded as in a shell, but an unset variable
+is an error. If a file or a non-empty directory exists under the unexpanded path, that is used, with a warning. Put a
+path with backslashes in single quotes.
 """
 EXAMPLES: Final = """
 lessor config show --config lessor.toml             every option that is set, for all commands

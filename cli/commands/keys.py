@@ -79,7 +79,8 @@ lessor keys new alice --replace                        rotate alice's key; the o
 LIST_SUMMARY: Final = "List the clients whose keys are stored in the cluster, and their rights."
 LIST_NOTES: Final = """
 Clients with the secret, or with a .pub file in the nodes' key directories, have full access and are not listed.
-SESSIONS, CLAIMS, REQUESTS/S and BYTES are quotas; a dash means unlimited. STORED counts against BYTES.
+SESSIONS, CLAIMS, REQUESTS/S and BYTES are quotas, and STORED counts against BYTES. A dash means that the quota is not
+set, but a key with any quota is limited to 25,000 sessions unless you set another number.
 """
 LIST_EXAMPLES: Final = """
 lessor keys list
@@ -99,6 +100,10 @@ below it, and --all extends it to all namespaces. The secret and the nodes' key 
 --under nightly covers `lessor lock --path nightly/a`. Without --path, nightly/a is a plain name, and is not covered.
 """
 ALLOW_SUMMARY: Final = "Authorize a public key for client NAME, grant it a right, or change its quotas."
+ALLOW_NOTES: Final = """
+Lowering a quota neither ends leases nor deletes data. A client that has reached a quota can still renew and release its
+leases, and erase its values. A lock takes two requests, so --requests 20 allows about ten locks a second.
+"""
 ALLOW_EXAMPLES: Final = """
 lessor keys allow bob --public bob.pub --right hold --namespace reports
 lessor keys allow bob --right see --all
@@ -114,6 +119,10 @@ lessor keys revoke bob --public old.pub                revoke only this key
 REVOKE_NOTES: Final = """
 Specify a right exactly as it was granted. If nothing matches, the command prints a warning but exits with 0, so that it
 is safe to repeat. To detect that in a script, check `changed` in the --json output.
+
+The key's waiting requests are cancelled, unless another right allows them. They raise NotAllowed, or KeyRefused if the
+whole key was revoked. --public cancels none, because the name keeps its rights: new calls with that key raise
+KeyRefused, while its waiting calls and watches log a warning and keep trying.
 """
 QUOTAS: Final = {
     "sessions": "the maximum number of sessions",
@@ -165,7 +174,14 @@ def register(commands: "Commands[Parser]") -> None:
             ISSUE_EXAMPLES,
             run_issue,
         ),
-        ("allow", "authorize a key or grant a right", ALLOW_SUMMARY, RIGHTS_NOTES, ALLOW_EXAMPLES, run_allow),
+        (
+            "allow",
+            "authorize a key or grant a right",
+            ALLOW_SUMMARY,
+            ALLOW_NOTES + RIGHTS_NOTES,
+            ALLOW_EXAMPLES,
+            run_allow,
+        ),
         ("revoke", "revoke a key or a right", REVOKE_SUMMARY, REVOKE_NOTES + RIGHTS_NOTES, REVOKE_EXAMPLES, run_revoke),
     ):
         parser = group.add_parser(

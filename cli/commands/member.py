@@ -38,6 +38,11 @@ copy of the state advances.
 """
 UPDATE_NOTES: Final = """
 The change is not applied until the other members can reach the node at its new address.
+
+While the leader's --cluster differs for every member, this or any other change stores all of its addresses. That is
+refused if it omits a running member, lists one as 0.0.0.0, or has an address at which the others cannot reach it;
+update that member first. A member that is down cannot be checked. If it is not listed, it gets a placeholder such as
+tcp://unknown-4.invalid:7411, until you update, replace or remove it.
 """
 CONDITIONS: Final = {"add": NEW_NODE_NOTES, "replace": NEW_NODE_NOTES, "update": UPDATE_NOTES}
 EXAMPLES: Final = """

@@ -4,6 +4,9 @@ See docs/operations/stores.md.
 Implement `KeyValueStore`, test it with `lessor.testing.StoreContract`, and pass its factory to `lessor serve --store`
 or `lessor.embedded(store=...)`. This module needs only the standard library.
 
+Every grant waits for one small commit and two small reads. The store needs room for two copies of the state, because a
+node that has fallen behind writes a new copy, in many small commits, before it deletes the old one.
+
 The node exits with code 2 if the store cannot be loaded, and with 70 if the factory or a method raises an exception. It
 exits with 78 if the store is omitted, empty, corrupt, rolled back, another node's or from a newer release.
 

@@ -44,6 +44,8 @@ node without modifying it. The cluster's most recent writes may be missing, so i
 one and restore the backup with the highest slot. It needs space for a copy of the data next to FILE, or in TMPDIR when
 writing to a stream.
 
+If the node's journal is damaged, or its --store lacks some commits, --from-data saves what it can read, and warns.
+
 FILE can be a named pipe, a device, or - for stdout, in which case the summary goes to stderr. Symlinks are followed.
 
 A backup contains session keys. Protect it as you would a data directory.
