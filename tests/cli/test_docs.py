@@ -68,7 +68,8 @@ def test_the_documented_namespace_and_semaphore_commands_work(service: str, run:
 
 def test_the_documented_commands_break_a_lease(service: str, run: Run, client: lessor.Client) -> None:
     show = typed("$ lessor show nightly-report")
-    by_name, by_token = typed("$ lessor break nightly-report --reason"), typed("$ lessor break --token")
+    by_name = typed("$ lessor break nightly-report --reason")
+    by_token = typed("$ lessor break --token", "host h7 is gone")
     lease = client.acquire("nightly-report", ttl=60)
     assert run(*split_arguments(show), "--endpoints", service).code == 0
     assert run(*split_arguments(by_name), "--yes", "--endpoints", service).code == 0
