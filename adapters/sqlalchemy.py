@@ -165,6 +165,10 @@ def lock_transaction(
     refuse a lease. Transactions under one lease wait for each other in the database, even if one caller has both. A
     wait of ten seconds logs a warning, and PostgreSQL's `lock_timeout` limits it.
 
+    Threads and tasks may share a lease, but a `COMMIT` that bypasses Django or SQLAlchemy ends their wait for each
+    other. Rolling back a savepoint unlocks a fence that was locked inside it, so if another transaction then commits,
+    this one raises StaleSnapshot. To avoid that, pass the lease before the first savepoint.
+
     A transaction may lock a name again, or a child after its parent. Writes through other sessions are not checked, and
     two-phase transactions are not supported. If greenlets share a session, as a `scoped_session` does under eventlet or
     if gevent patches too late, the second one's call raises LockMisused. Fix the setup instead of retrying: that
@@ -173,14 +177,20 @@ def lock_transaction(
     On PostgreSQL above READ COMMITTED, the lease is confirmed with the service when it is taken and at the commit. A
     parent's snapshot can lack a child's commit there, unless the child's name was used before and the level is
     REPEATABLE READ. PostgreSQL still rejects an update of the same row, but at that level not a total written to
-    another row.
+    another row. If you must lock a parent there, do so before the first query, and outside any savepoint that may be
+    rolled back.
 
     On SQLite in IMMEDIATE mode, a waiter that is already in a transaction holds the write lock. If other callers begin
-    theirs after the wait, calls then fail with GuardBusy, AcquireTimeout or "database is locked".
+    theirs after the wait, calls then fail with GuardBusy, AcquireTimeout or "database is locked". In Django, therefore,
+    do not put `locked_transaction` inside `atomic` in that mode, and exempt views that lock from ATOMIC_REQUESTS.
+
+    Under gevent, a wait for SQLite's write lock blocks all greenlets in the thread. If one of them is the current
+    writer, it cannot finish, and the waiter eventually raises GuardBusy.
 
     On MariaDB and MySQL, siblings can deadlock if the first transaction below their parent rolls back. That is retried
     if this call began the transaction. On a `Connection`, after another statement, or in Django under ATOMIC_REQUESTS
-    or inside another `atomic`, it raises GuardBusy.
+    or inside another `atomic`, it raises GuardBusy. The siblings wait for that first transaction, so it can also
+    deadlock with one of them if it goes on to lock that sibling's name. To avoid this, lock both names in one call.
 
     Args:
         session: a session or a connection.

@@ -14,7 +14,10 @@ NAME_BYTES_MAX: Final = 3 * limits.NAMESPACE_BYTES_MAX + 1 + limits.NAME_BYTES_M
 
 
 class StaleToken(LessorError):
-    """The guard has seen a newer token, so this token's lease has ended. Nothing was written."""
+    """The guard has seen a newer token, so this token's lease has ended. Nothing was written.
+
+    `token` is the rejected token, and `newest` is the highest one.
+    """
 
     def __init__(self, name: str, token: int, newest: int) -> None:
         super().__init__(name, token, newest)  # pass the arguments through so that the error can be pickled

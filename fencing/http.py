@@ -52,6 +52,10 @@ def token_headers(lease: HasToken) -> dict[str, str]:
 def parse_token(value: str) -> Presented:
     """Parse the value of the token header. Raise `BadRequest` if it is invalid.
 
+    To read `X-Lessor-Token` in another language, take the digits before the first semicolon as a 64-bit integer. The
+    namespace and the name are percent-encoded. The header looks like a structured field (RFC 9651), but do not use a
+    parser for those: that standard limits integers to 15 digits, and a token can be longer.
+
     >>> parse_token('7; namespace="default"; name="reports/nightly"')
     Presented(namespace='default', name='reports/nightly', token=7)
     """

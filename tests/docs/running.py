@@ -18,7 +18,7 @@ from . import manual
 from .manual import Example
 
 RUN_ELSEWHERE = (
-    "import psycopg",  # test_examples.py, with PostgreSQL
+    "import psycopg",  # test_migrating.py, with PostgreSQL
     "    export()",  # test_migrating.py
     "export.delay(",  # tests/frameworks/test_celery.py
     'print("fencing token:"',  # the quick starts, which use a local directory; see test_first_lock.py

@@ -157,13 +157,16 @@ def test_http_example_requires_a_token_for_writes(names: dict[str, Any]) -> None
 
 
 @pytest.mark.deep
-def test_postgresql_examples_run(names: dict[str, Any], postgres_host: str) -> None:
+def test_the_guard_for_postgresql_works_like_that_for_sqlite(names: dict[str, Any], postgres_host: str) -> None:
     psycopg = pytest.importorskip("psycopg")
     dsn = f"host={postgres_host} user={postgres.USER} dbname={postgres.DATABASE}"
-    names |= {"SqlGuard": SqlGuard, "dsn": dsn, "lease": names["client"].acquire("nightly-report")}
+    guard, lease = SqlGuard.postgresql(), names["client"].acquire("nightly-report")
     with psycopg.connect(dsn, autocommit=True) as connection:
         connection.execute("DROP SCHEMA public CASCADE")
         connection.execute("CREATE SCHEMA public")
-        blocks = [block for block in manual.examples("python") if "SqlGuard.postgresql()" in block.text]
-        manual.run(blocks, names, names["endpoints"])
+        with psycopg.connect(dsn) as writer:
+            guard.create_table(writer)
+            with guard.transaction(writer, "nightly-report", lease.token) as cursor:
+                cursor.execute("CREATE TABLE IF NOT EXISTS reports (day TEXT PRIMARY KEY, total INTEGER)")
+                cursor.execute("INSERT INTO reports VALUES (%s, %s)", ("2024-05-17", 42))
         assert connection.execute("SELECT total FROM reports").fetchall() == [(42,)]

@@ -1,6 +1,6 @@
 """Runs the examples of docs/guides/migrating.md against filelock and real Redis, PostgreSQL, ZooKeeper and etcd.
 
-Each service has three examples, one for each stage of a switch. Neighboring stages must exclude each other.
+Each service has three programs, one for each stage of a switch. Neighboring stages must exclude each other.
 """
 
 import re
@@ -34,6 +34,43 @@ ZOOKEEPER = Path("/usr/share/java/zookeeper.jar")
 WAIT = re.compile(r"(?<=timeout=)5\b|(?<=lock_timeout = ')5")
 LESSOR_WAIT = re.compile(r"(lessor\.lock\(.*timeout=)5")
 """A short wait becomes 0 for lessor, which then still waits for a response from a slow node."""
+
+BOTH = {
+    "redis": """
+with lessor.lock("export", ttl=60, timeout=5) as lease:
+    with cache.lock("export", timeout=60, blocking_timeout=5):
+        lease.check()
+        export()
+""",
+    "psycopg": """
+with lessor.lock(("export", 42), timeout=5) as lease:
+    database.execute("SELECT pg_advisory_lock(42)")
+    try:
+        lease.check()
+        export()
+    finally:
+        database.execute("SELECT pg_advisory_unlock(42)")
+""",
+    "kazoo": """
+with lessor.lock(("locks", "export"), timeout=5) as lease:
+    if lock.acquire(timeout=5):
+        try:
+            lease.check()
+            export()
+        finally:
+            lock.release()
+""",
+    "etcd3gw": """
+with lessor.try_lock("export", ttl=60) as lease:
+    if lease is not None and lock.acquire():
+        try:
+            lease.check()
+            export()
+        finally:
+            lock.release()
+""",
+}
+"""The code with both locks, by library. The guide gives the rule for it, but shows only that for filelock."""
 
 
 @pytest.fixture(autouse=True)
@@ -72,6 +109,7 @@ def check_switch(snippet: str, address: tuple[str, str], busy: type[Exception], 
 
     def run(stage: str, work: Callable[[], object], wait: float) -> None:
         blocks = manual.example(snippet).section()
+        blocks += [replace(blocks[0], text=f"# both{text}") for name, text in BOTH.items() if name in blocks[0].text]
         before, block = (next(b for b in blocks if b.text.startswith(f"# {name}\n")) for name in ("before", stage))
         # "both" uses the connection that "before" opens, in the lines above its first lock.
         connect = re.split(r"^(?:with |if |.*advisory_lock)", before.text, flags=re.MULTILINE)[0]

@@ -20,7 +20,6 @@ client: lessor.Client
 """What the pages take for granted."""
 
 GIVEN_IF_USED = {
-    "connect(dsn)": "dsn: str",
     "Request(address": "address: str",
     "FencingMiddleware(app": "app: typing.Any",
     "INSTALLED_APPS +=": "INSTALLED_APPS: list[str]",

@@ -12,7 +12,6 @@ from lessor.client.sansio.records import LeaseRecord
 from lessor.client.shared.engine import loss_log
 from lessor.client.states import LeaseState, Loss
 
-from ....docs.manual import example
 from ....docs.output import matches
 from ....support.sockets import free_endpoints
 from ....support.tiers import mostly_slow
@@ -121,7 +120,7 @@ def test_a_holder_that_meets_an_empty_server_names_the_likely_cause(tmp_path, ca
 
 
 @pytest.mark.slow
-def test_the_manual_shows_what_a_holder_logs_when_it_meets_an_empty_server(tmp_path, caplog, losses):
+def test_a_holder_that_meets_an_empty_server_logs_the_replacement_and_the_loss(tmp_path, caplog, losses):
     endpoints = free_endpoints(1)
     with lessor.connect(endpoints[1], session_timeout=120) as client:
         with Node(NodeConfig(1, endpoints, tmp_path / "old")).start():
@@ -130,7 +129,15 @@ def test_the_manual_shows_what_a_holder_logs_when_it_meets_an_empty_server(tmp_p
         with Node(NodeConfig(1, endpoints, tmp_path / "new")).start():
             client.revision()
             until(losses, "the loss is logged")
-    for shown in example("the lease on 'payouts'").text.replace("tcp://locks:7411", endpoints[1]).splitlines():
+    expected = [
+        (
+            f"the service was replaced by another cluster at {endpoints[1]}, so it may grant locks that are still"
+            " held. Unless that was planned, the likely cause is that a server has lost its volume, or a second "
+            "server is running at the same address"
+        ),
+        "the lease on 'payouts' (token 1798683941117001) was lost: the service was replaced by another cluster",
+    ]
+    for shown in expected:
         assert any(matches(shown, logged) for logged in caplog.messages), shown
 
 
