@@ -28,7 +28,7 @@ from ..support.project import ROOT
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
-RESUMING = example("saved = Path(sys.argv[2])", language="python").text
+RESUMING = (ROOT / "examples/follow_events.py").read_text(encoding="utf-8")
 LIVE = example("feed.connect(sys.argv[1])", language="python").text
 COMPLETE = example("itertools.cycle(sys.argv", language="python").text
 JAVASCRIPT = (ROOT / "examples/subscriber.js").read_text(encoding="utf-8")
@@ -108,7 +108,6 @@ def test_the_consumer_resumes_from_its_saved_revision(service: Service, tmp_path
         until(lambda: "released export" in output.read_text(), "it has caught up")
     events = ["granted import", "released import", "granted export", "released export"]
     assert output.read_text().splitlines() == [f"{revision} {text}" for revision, text in enumerate(events, first)]
-    check_shown(RESUMING, output.read_text().splitlines())
 
 
 def test_the_minimal_subscriber_prints_events(service: Service, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The manual's loops in shell and JavaScript: they renew a lease, and stop the work when they can no longer do so."""
+"""The example loops in shell and JavaScript: they renew a lease, and stop the work when they can no longer do so."""
 
 import asyncio
 import os
@@ -8,7 +8,6 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -16,11 +15,14 @@ import pytest
 import lessor
 from lessor.web.api.tokens import LeasesByToken
 
-from ..docs import manual
+from ..support.project import ROOT
 from ..support.waiting import until
 from .conftest import WebClient
 
 Start = Callable[..., "subprocess.Popen[str]"]
+
+SCRIPT = (ROOT / "examples/with_lease.sh").read_text(encoding="utf-8")
+JAVASCRIPT = (ROOT / "examples/with_lease.mjs").read_text(encoding="utf-8")
 
 JOB = """#!/bin/sh
 trap 'echo stopped; exit 1' TERM
@@ -62,9 +64,9 @@ def start(request: pytest.FixtureRequest, web: WebClient, tmp_path: Path) -> Ite
 
     def run(ttl: int, name: str = "nightly-report", *, at_once: bool = True) -> "subprocess.Popen[str]":
         if request.param == "bash":
-            text = manual.example("./report.sh", "/renew").text.replace("ttl=30", f"ttl={ttl}")
+            text = SCRIPT.replace("ttl=30", f"ttl={ttl}")
         else:
-            text = manual.example("function withLease").text + CALLER.replace("TTL", str(ttl))
+            text = JAVASCRIPT + CALLER.replace("TTL", str(ttl))
         if at_once:
             text = text.replace("every=10", "every=0").replace("performance.now() < due", "false")
         (tmp_path / "loop.mjs").write_text(text.replace("127.0.0.1:9009", web.address).replace("nightly-report", name))
@@ -198,10 +200,9 @@ def test_the_children_of_a_job_are_gone_before_the_release(
 @pytest.mark.parametrize("start", ["bash"], indirect=True)
 @pytest.mark.slow
 def test_a_signal_just_as_the_job_starts_stops_it(start: Start, client: lessor.Client, monkeypatch) -> None:
-    example = manual.example("./report.sh", "/renew")
-    text = example.text.replace("& job=$!", "& while :; do sleep 0.05; done; job=$!")
-    assert text != example.text
-    monkeypatch.setattr(manual, "example", lambda *_: SimpleNamespace(text=text))
+    text = SCRIPT.replace("& job=$!", "& while :; do sleep 0.05; done; job=$!")
+    assert text != SCRIPT
+    monkeypatch.setitem(globals(), "SCRIPT", text)
     process = start(600)
     process.terminate()
     assert (process.wait(60), process.communicate(timeout=60)[0]) == (1, "stopped\n")
@@ -213,7 +214,7 @@ def test_a_signal_just_as_the_job_starts_stops_it(start: Start, client: lessor.C
 def test_a_signal_during_a_renewal_is_never_lost(tmp_path: Path) -> None:
     """Bash 5.2 drops a trap that is pending when it expands `$(...)`. The stubs keep the loop busy with renewals."""
     stubs = "curl() { :; }; sleep() { :; }; jq() { echo 600; }\n"
-    script = stubs + manual.example("./report.sh", "/renew").text.replace("every=10", "every=0")
+    script = stubs + SCRIPT.replace("every=10", "every=0")
     (tmp_path / "report.sh").write_text("#!/bin/sh\nsleep 0.01; kill $PPID; exec sleep 60\n")
     (tmp_path / "report.sh").chmod(0o755)
     for _ in range(40):

@@ -1,0 +1,39 @@
+// `withLease` acquires a lease from `lessor web`, renews it while your function `work` runs, and then releases it.
+// `work` receives the token and an AbortSignal. The signal is aborted if the lease is lost or about to expire, and
+// `work` must then stop. See docs/reference/web.md#keeping-a-lease.
+
+const api = "http://127.0.0.1:9009/api/leases";
+
+export async function withLease(request, work) {
+  const stop = new AbortController(), { signal } = stop;
+  let timer, cause, due, deadline = 0;
+  async function post(url, body) {
+    const sent = performance.now();
+    const response = await fetch(url, { method: "POST", body: JSON.stringify(body), signal });
+    const reply = await response.json().catch(() => ({ error: response.statusText }));
+    if (!reply.token) throw Object.assign(new Error(reply.error), reply);
+    deadline = Math.max(deadline, sent + (reply.waited + reply.expires_in) * 1000 - 1000); // a second in hand
+    due = (deadline + 2 * performance.now()) / 3;
+    cause = undefined;
+    clearTimeout(timer);
+    const expire = () => stop.abort(new Error("the lease could not be renewed in time", { cause }));
+    timer = setTimeout(expire, deadline - performance.now());
+    return reply;
+  }
+  const { token, warnings } = await post(api, request);
+  for (const warning of warnings) console.warn(warning);
+  const renewals = setInterval(() => { // does not wait for a renewal that hangs
+    if (performance.now() < due) return;
+    post(`${api}/${token}/renew`, {}).catch((error) => error.code === "not_held" ? stop.abort(error) : cause = error);
+  }, 500);
+  try {
+    const result = await work(token, signal);
+    signal.throwIfAborted();
+    return result;
+  } finally {
+    stop.abort();
+    clearInterval(renewals);
+    clearTimeout(timer);
+    await fetch(`${api}/${token}`, { method: "DELETE", signal: AbortSignal.timeout(2000) }).catch(() => {});
+  }
+}
