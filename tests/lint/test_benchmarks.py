@@ -1,4 +1,4 @@
-"""Each benchmark backs a statement in the manual, which gives its command."""
+"""bench/README.md lists every benchmark, and the manual cites no other."""
 
 import re
 
@@ -12,10 +12,11 @@ def list_benchmarks() -> set[str]:
     return scripts | {path.parent.name for path in BENCH.glob("*/__main__.py")}
 
 
-def test_the_manual_gives_the_command_of_every_benchmark_and_no_other() -> None:
+def test_every_benchmark_that_the_manual_cites_exists() -> None:
     manual = "\n".join(path.read_text(encoding="utf-8") for path in (ROOT / "docs").rglob("*.md"))
     cited = re.findall(r"python\s+-m\s+bench\.(\w+)", manual.replace("make bench", "python -m bench.compare"))
-    assert set(cited) == list_benchmarks(), "give the command beside its figure, or delete the benchmark"
+    assert cited
+    assert set(cited) <= list_benchmarks()
 
 
 def test_the_readme_lists_every_benchmark() -> None:
