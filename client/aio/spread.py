@@ -101,7 +101,17 @@ async def spread(
     too late for executors and `multiprocessing`, so end the call first.
 
     If the call is on the main thread and SIGTERM has its default action, that signal ends every spread in the process,
-    which then exits with status 143. A second SIGTERM kills it.
+    which then exits with status 143. `finally` clauses run, but ten seconds after the handlers have ended, the process
+    is ended by force. A second SIGTERM kills it. Ctrl-C also waits for the handlers, so repeat it if one is stuck.
+    `on_lost="terminate"` on another lock still ends the process at once. With `keeper="process"`, use
+    `on_lost="kill"` instead, because the keeper cannot tell this use of SIGTERM from a handler of yours.
+
+    The list's function runs in a thread of its own. A conflict between two replicas' lists, over 10,000 shards between
+    them, or a full quota only causes a warning, and the running shards keep running. It is harmless if a short outage
+    logs that the lease on `(*name, "plan")` was lost.
+
+    A shard that kills its process, for example by running out of memory, stops its neighbors too. The replica's
+    replacement inherits the same shards, so they hardly run until you fix that one or remove it from the list.
     """
     check_handler(handler, allow_async=True)
     function = find_list_function(shards, allow_async=True)

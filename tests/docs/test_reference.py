@@ -84,9 +84,15 @@ def test_every_method_in_the_client_guides_exists() -> None:
         assert [(owner, name) for owner, name in named if not hasattr(owners[owner], name)] == []
 
 
-def test_every_error_in_the_table_of_errors_exists() -> None:
-    table = next(part for part in page_with("| `AcquireTimeout`").text.split("\n\n") if "| `AcquireTimeout`" in part)
-    assert [name for name in re.findall(r"`([A-Z][a-z]\w+)`", table) if name not in lessor.__all__] == []
+def test_every_error_in_the_tree_of_errors_exists_below_its_base() -> None:
+    tree = page_with("```text\nLessorError\n").text.partition("```text\nLessorError\n")[2].partition("```")[0]
+    bases: list[type] = [lessor.LessorError]
+    for line in tree.splitlines():
+        name, depth = line.split()[0], (len(line) - len(line.lstrip())) // 4
+        assert name in lessor.__all__
+        bases[depth:] = [getattr(lessor, name)]
+        assert bases[depth - 1] in bases[depth].__bases__, name
+    assert len(bases) > 1
 
 
 def test_every_method_in_the_compatibility_tables_exists() -> None:

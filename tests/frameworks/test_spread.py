@@ -1,4 +1,4 @@
-"""The programs of the guide to `spread` run as printed, and each does what the guide shows it for."""
+"""The programs that the guide to `spread` prints or describes do what it says."""
 
 import os
 import shutil
@@ -30,6 +30,9 @@ def site(recipe):
     """The guide's files, with an application that logs what it does."""
     site = recipe("checkpoints.py")
     site.write("shop/__init__.py", read_program(__file__, "spread_shop.py"))
+    site.write("chores.py", read_program(__file__, "spread_chores.py"))
+    site.write("limited.py", read_program(__file__, "spread_limited.py"))
+    site.write("test_checkpoints.py", read_program(__file__, "spread_handler_check.py"))
     site.write("record-feed", f"#!{sys.executable}\nimport shop\nshop.record_feed()\n")
     (site.folder / "record-feed").chmod(0o755)
     return site
