@@ -66,6 +66,8 @@ def locked_transaction(
       but are not fenced.
     - A read of a protected model that a router sends to a replica. Add `.using(...)` to the query.
 
+    To turn these warnings into errors, call `warnings.filterwarnings("error", "locked_transaction")`.
+
     On PostgreSQL behind PgBouncer, and on first use in a process, the wait for the lock is inside the transaction. For
     other differences between databases, see `lessor.adapters.sqlalchemy.lock_transaction`.
 

@@ -11,7 +11,7 @@ import lessor
 from lessor.adapters.sqlalchemy import lock_transaction
 from lessor.adapters.transactions import TransactionLeases
 
-from ..docs.manual import example
+from ..support.project import ROOT
 from . import stacks
 from .sites import NAME, make_site, site_cases
 
@@ -55,7 +55,7 @@ def test_the_warning_is_logged_if_it_would_raise(site, caplog):
 
 def test_the_guides_example_credits_once_after_a_failed_commit(site, caplog):
     names, engine = {"models": stacks}, stacks.make_engine(site.database, "aiosqlite")
-    source = example("# bank_payments.py").text.replace("import models", "")
+    source = (ROOT / "tests/frameworks/programs/bank_payments.py").read_text().replace("import models", "")
     exec(source.replace("timeout=2", "timeout=60"), names)  # the example's own timeout would not outlast a stall
 
     @sqlalchemy.event.listens_for(engine.sync_engine, "commit", once=True)

@@ -62,16 +62,25 @@ engine = create_async_engine("sqlite+aiosqlite:///bank.sqlite3")
 """
 WORK = "from shop import work\nprint = work\n"
 
+DESCRIBED = {"# shop/async_checkout.py\n": "async_checkout.py", "# bank_payments.py\n": "bank_payments.py"}
+"""The programs that the manual describes without printing them, by their first lines."""
+
 
 @dataclass(frozen=True)
 class Case:
     server: str
     request: str
     snippet: str
-    """Finds the example in the manual."""
+    """Finds the example in the manual, or in `DESCRIBED`."""
     after_a_kill: tuple[int, ...] = (503,)
     """The possible statuses. Where the example never waits for a holder, a 503 is the result of a stall."""
     in_an_outage: int = 503
+
+    @property
+    def block(self) -> Example:
+        if name := DESCRIBED.get(self.snippet):
+            return Example(name, "", 1, "python", read_program(__file__, name))
+        return example(self.snippet)
 
     def __str__(self) -> str:
         return f"{self.server}:{self.request.split()[1]}"
@@ -119,7 +128,7 @@ class Site:
 
     def _write_files(self) -> None:
         write = self._files.write
-        for block in [*(example(case.snippet) for case in CASES), example("# models.py\n", "fence_table")]:
+        for block in [*(case.block for case in CASES), example("# models.py\n", "fence_table")]:
             if block.file_name:
                 write(block.file_name, block.text)
         for name in ("busy_django.py", "busy_fastapi.py", "busy_flask.py"):
@@ -253,9 +262,9 @@ def has_view(block: Example) -> bool:
 def test_every_view_that_can_wait_is_one_of_the_cases() -> None:
     views = {block for block in examples("python") if has_view(block) and list_timeouts(block)}
     assert views
-    assert [f"{it.page}:{it.line}" for it in views - {example(case.snippet) for case in CASES}] == []
+    assert [f"{it.page}:{it.line}" for it in views - {case.block for case in CASES}] == []
 
 
 def test_no_case_waits_for_long() -> None:
-    blocks = [example(case.snippet) for case in CASES]
+    blocks = [case.block for case in CASES]
     assert [f"{it.page}:{it.line}" for it in blocks if not set(list_timeouts(it)) <= {0, TIMEOUT_S}] == []

@@ -121,7 +121,9 @@ class Shop(Payments):
 
 @pytest.fixture
 def shop(recipe: Callable[[str], Recipe]) -> Shop:
-    return Shop(recipe("shop/async_checkout.py"))
+    site = recipe("shop/checkout.py")
+    site.write("shop/async_checkout.py", read_program(__file__, "async_checkout.py"))
+    return Shop(site)
 
 
 @pytest.mark.parametrize("middleware", ["none", "blocking"])

@@ -141,7 +141,9 @@ def test_marks_outlive_the_rollback_of_a_test_case(django_site):
 
 @pytest.mark.deep
 def test_the_documented_sqlalchemy_test_passes(recipe):
-    assert "1 passed" in run(recipe("test_bank.py"), "python -m pytest test_bank.py")
+    site = recipe("bank.py")
+    site.write("test_bank.py", read_program(__file__, "bank_check.py"))
+    assert "1 passed" in run(site, "python -m pytest test_bank.py")
 
 
 def test_the_sqlalchemy_example_loses_no_deposit(recipe):
