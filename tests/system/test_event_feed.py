@@ -10,13 +10,12 @@ import pytest
 from lessor.client.sync.client import Client
 from lessor.testing import Cluster
 
-from ..docs.manual import example
+from ..support.project import ROOT
 from ..support.waiting import until
 
 pytestmark = pytest.mark.deep
 
-PRELUDE = example("def open_socket", language="python").text.partition("\nfeed = ")[0]
-SUBSCRIBER = PRELUDE + example("itertools.cycle(sys.argv", language="python").text
+SUBSCRIBER = (ROOT / "examples/read_events.py").read_text(encoding="utf-8")
 
 
 class Subscriber:

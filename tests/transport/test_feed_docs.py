@@ -30,7 +30,7 @@ from ..support.waiting import until
 
 RESUMING = (ROOT / "examples/follow_events.py").read_text(encoding="utf-8")
 LIVE = example("feed.connect(sys.argv[1])", language="python").text
-COMPLETE = example("itertools.cycle(sys.argv", language="python").text
+COMPLETE = (ROOT / "examples/read_events.py").read_text(encoding="utf-8")
 JAVASCRIPT = (ROOT / "examples/subscriber.js").read_text(encoding="utf-8")
 
 
@@ -69,9 +69,9 @@ def service(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
             yield Service(cluster.endpoints, client, environment)
 
 
-def check_shown(snippet: str, lines: list[str]) -> None:
-    """Compare with the output of the example that contains the snippet. Only the revisions may differ."""
-    assert re.fullmatch(to_pattern(example(snippet).output), "\n".join(lines) + "\n"), lines
+def check_shown(shown: str, lines: list[str]) -> None:
+    """Compare with the output that the manual shows. Only the revisions may differ."""
+    assert re.fullmatch(to_pattern(shown), "\n".join(lines) + "\n"), lines
 
 
 def check_live(service: Service, output: Path, *command: str) -> None:
@@ -89,7 +89,7 @@ def check_live(service: Service, output: Path, *command: str) -> None:
         until(lambda: f"\n{last} " in output.read_text(), "it prints the last event")
         lines = output.read_text().splitlines()
     assert lines[-2:] == [f"{last - 1} granted jobs/sync", f"{last} released jobs/sync"]
-    check_shown(LIVE, lines[-2:])
+    check_shown(example(LIVE).output, lines[-2:])
     assert [int(line.split()[0]) for line in lines] == list(range(last - len(lines) + 1, last + 1))
 
 
@@ -193,7 +193,7 @@ def test_the_complete_subscriber_prints_the_events_that_it_missed(
     assert first == f"missed 4 to {last - 6}"
     assert [int(line.split()[0]) for line in lines] == list(range(last - 5, last + 1))
     release = next(index for index, line in enumerate(lines) if "released" in line)
-    check_shown("itertools.cycle(sys.argv", [first, *lines[release : release + 2]])
+    check_shown(example("missed 4 to", language="output").text, [first, *lines[release : release + 2]])
 
 
 # --- tables ----------------------------------------------------------------------------------------------------------
