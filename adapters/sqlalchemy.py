@@ -162,17 +162,19 @@ def lock_transaction(
     Given an exclusive lease instead of a name, this fences the transaction with it, and neither acquires nor releases
     it, so `ttl` and `timeout` do not apply. The service confirms the lease here and at the commit, which also fails if
     the lease has been released or shared. A takeover by ticket keeps the token, and so is not fenced. MariaDB and MySQL
-    refuse a lease. Transactions under one lease wait for each other in the database, even if one caller has both. A
-    wait of ten seconds logs a warning, and PostgreSQL's `lock_timeout` limits it.
+    refuse a lease, because a successor there could miss a second commit with the same token. Transactions under one
+    lease wait for each other in the database, even if one caller has both. A wait of ten seconds logs a warning, and
+    PostgreSQL's `lock_timeout` limits it.
 
     Threads and tasks may share a lease, but a `COMMIT` that bypasses Django or SQLAlchemy ends their wait for each
     other. Rolling back a savepoint unlocks a fence that was locked inside it, so if another transaction then commits,
     this one raises StaleSnapshot. To avoid that, pass the lease before the first savepoint.
 
-    A transaction may lock a name again, or a child after its parent. Writes through other sessions are not checked, and
-    two-phase transactions are not supported. If greenlets share a session, as a `scoped_session` does under eventlet or
-    if gevent patches too late, the second one's call raises LockMisused. Fix the setup instead of retrying: that
-    greenlet's cleanup can still end the first one's transaction.
+    A transaction may lock a name again, or a child after its parent. Locking a parent after its child raises
+    LockMisused. Writes through other sessions are not checked, and two-phase transactions are not supported. If
+    greenlets share a session, as a `scoped_session` does under eventlet or if gevent patches too late, the second one's
+    call raises LockMisused. Fix the setup instead of retrying: that greenlet's cleanup can still end the first one's
+    transaction.
 
     On PostgreSQL above READ COMMITTED, the lease is confirmed with the service when it is taken and at the commit. A
     parent's snapshot can lack a child's commit there, unless the child's name was used before and the level is
@@ -181,8 +183,7 @@ def lock_transaction(
     rolled back.
 
     On SQLite in IMMEDIATE mode, a waiter that is already in a transaction holds the write lock. If other callers begin
-    theirs after the wait, calls then fail with GuardBusy, AcquireTimeout or "database is locked". In Django, therefore,
-    do not put `locked_transaction` inside `atomic` in that mode, and exempt views that lock from ATOMIC_REQUESTS.
+    theirs after the wait, calls then fail with GuardBusy, AcquireTimeout or "database is locked".
 
     Under gevent, a wait for SQLite's write lock blocks all greenlets in the thread. If one of them is the current
     writer, it cannot finish, and the waiter eventually raises GuardBusy.

@@ -68,6 +68,9 @@ def locked_transaction(
 
     To turn these warnings into errors, call `warnings.filterwarnings("error", "locked_transaction")`.
 
+    In SQLite's IMMEDIATE mode, do not put this inside `atomic`, and exempt views that lock from ATOMIC_REQUESTS. The
+    outer transaction would hold SQLite's write lock during the wait, so the lock's holder could not write.
+
     On PostgreSQL behind PgBouncer, and on first use in a process, the wait for the lock is inside the transaction. For
     other differences between databases, see `lessor.adapters.sqlalchemy.lock_transaction`.
 

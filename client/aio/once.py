@@ -189,7 +189,8 @@ def once(
     - Scripts with the same file name, or `main.py` and a module called `main`. A script's directory is ignored, because
       it often changes with each deploy. Under `python -m`, the module's full name counts.
 
-    A script that also runs under another file name, such as through a symbolic link, warns about its own results.
+    A script that also runs under another file name, such as through a symbolic link, warns about its own results. If
+    two entry points really do the same work, have both call one decorated function.
     """
     check_flag("cancel_on_loss", cancel_on_loss)  # asyncio only
     check_flag("shield", shield)  # asyncio only

@@ -20,7 +20,10 @@ class Shard(BaseShard[Name_co]):
 
     @property
     def lease(self) -> Lease:
-        """The shard's lease, with its fencing token and its register. It is released after the handler has ended."""
+        """The shard's lease, with its fencing token and its register. It is released after the handler has ended.
+
+        Do not erase the register when the handler stops, because it also stops when its shard merely moves.
+        """
         lease: Lease = self._lease
         return lease
 

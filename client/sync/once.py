@@ -165,7 +165,8 @@ def once(
     - Scripts with the same file name, or `main.py` and a module called `main`. A script's directory is ignored, because
       it often changes with each deploy. Under `python -m`, the module's full name counts.
 
-    A script that also runs under another file name, such as through a symbolic link, warns about its own results.
+    A script that also runs under another file name, such as through a symbolic link, warns about its own results. If
+    two entry points really do the same work, have both call one decorated function.
     """
     check_flag("replay", replay)
     if fingerprint is not None and not callable(fingerprint):

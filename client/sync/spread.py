@@ -51,7 +51,8 @@ def spread(
         shards: up to 10,000 strings, integers, UUIDs, dates, or tuples of those. It may also be a function that returns
             them, which is called again every five seconds. If that function raises, or later returns an invalid list,
             the error is logged and the last list stays. Three failures in a row, or a call that takes over two minutes,
-            then make the spread `failing`. A replica runs only the shards that it lists itself.
+            then make the spread `failing`. A replica runs only the shards that it lists itself. A new shard starts once
+            all replicas list it, or after six seconds at most.
         handler: does the work of one shard.
         capacity: the most shards that this replica runs. A warning says how many are left without an owner.
         ttl: how long the shards of a replica that has died stay idle. An outage stops the handlers after one to two
@@ -74,12 +75,19 @@ def spread(
 
     All processes that make this call with the same `name` are its replicas. Each shard runs on one of them, under a
     lease on `(*name, "shards", *item)`. With equal lists and capacities, their loads differ by at most one. When a
-    replica joins or leaves, only the shards that must move are stopped.
+    replica joins or leaves, only the shards that must move are stopped. A successor queues for a shard while the old
+    owner still holds it, so allow two claims for each shard in a quota. The leases on `members`, `lists` and `plan`
+    below `name` are the spread's own.
+
+    Until a crashed replica's leases have expired, the next replica to start counts as its replacement, and takes no
+    shards from the others. A replica that crashes in a loop therefore normally gets none, but scaling up can be delayed
+    by one `ttl`.
 
     A handler must return soon after `shard.active` has become false. That happens when its shard moves, when its lease
     is in jeopardy, and when the call ends. The lease is released only after the handler has ended, so a handler that
-    does not stop keeps its shard from running elsewhere. If it raises or returns unasked, it is restarted after a delay
-    that grows from 1 to 30 seconds. Each distinct failure is logged with a traceback, and its repetitions are counted.
+    does not stop keeps its shard from running elsewhere. After ten seconds, a warning names that shard. A handler that
+    raises or returns unasked is restarted on the same replica, after a delay that grows from 1 to 30 seconds. Each
+    distinct failure is logged with a traceback, and its repetitions are counted.
 
     Handlers start with a copy of the caller's context, as tasks do. In the blocking API, each run of a handler or of
     the list's function has its own Flask-SQLAlchemy session, and a handler's Django connections are closed after it.

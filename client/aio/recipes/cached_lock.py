@@ -84,8 +84,8 @@ class CachedLock(BaseLock):
     detection ignores it.
 
     Consecutive blocks share a fencing token, unless one ends with an exception or is cancelled. The name stays held
-    between blocks, so `try_acquire` fails for other clients, and a process that dies between blocks keeps the lock
-    until its lease ends.
+    between blocks, so `try_lock` finds it taken, even in the same process. A process that dies between blocks keeps the
+    lock until its lease ends.
 
     So that other processes get their turn, an unused lease is released after `idle` seconds, and new blocks reuse a
     lease for at most `tenure` seconds. Both times shrink when someone waits (docs/internals/mechanisms.md#contention).

@@ -107,14 +107,15 @@ def singleton(
         every: start at most one run in each period of this length, even if that run fails. Periods are counted from
             the Unix epoch, so "1d" begins at midnight UTC. A call belongs to the period in which it is made, by this
             host's clock. If that period's run is over half a period old, and the next begins within five seconds and
-            a tenth of a period, one call in each process waits for it, whatever the `timeout`.
+            a tenth of a period, one call in each process waits for it, whatever the `timeout`. A call that a stall or
+            an outage delays beyond its period is normally skipped with a warning.
         min_hold: the minimum time between two starts, even if the job finishes or dies sooner. Choose a value greater
             than the clock skew between hosts and less than the interval between runs. It suits a job that requests
             trigger. If `every` is given too, a run starts only if both allow it.
         overdue_after: the longest acceptable time between two successes, after which the job is reported as overdue.
             Each run then records its holder, start, duration and outcome in a register below the name. If that fails,
             it logs a warning, and delays the run by at most two seconds at each end. The name must be fixed, and the
-            value longer than `every` and `min_hold`.
+            value longer than `every` and `min_hold`. A skipped call records nothing.
         ttl: the TTL of the lease, which is renewed while the function runs.
         on_lost: see `Client.acquire`. If the lease is lost, the call also raises LeaseLost when it ends.
         max_hold: the maximum total time to hold the lease, so that a run that hangs does not block all later ones.
