@@ -91,7 +91,8 @@ Each right includes the ones above it:
 
   see      read leases, queues, registers and events
   hold     acquire, renew and release leases, and write registers
-  manage   break leases, end sessions, erase registers without a lease, and change semaphores, pins and namespaces
+  manage   break leases, end sessions and lock delays, erase registers without a lease, and change semaphores, pins
+           and namespaces
   operate  change keys, take backups, transfer leadership, and perform all other cluster-wide operations
 
 Changes take effect on all nodes at once. A right applies to --namespace; --under restricts it to a path and everything

@@ -34,7 +34,10 @@ member has applied the change. It is safe to retry, and succeeds if the change h
 NEW_NODE_NOTES: Final = """
 The command waits for the new node to start. The change is not applied until the node has caught up and all members,
 including that node, can reach each other at the resulting addresses. The timeout starts again whenever the node's
-copy of the state advances.
+copy of the state advances, and the node keeps a state that it has installed if you have to run the command again.
+
+The command fails after about 10 seconds if a port is closed, too few members are running, or the leader has never heard
+from the new node.
 """
 UPDATE_NOTES: Final = """
 The change is not applied until the other members can reach the node at its new address.
@@ -43,6 +46,9 @@ While the leader's --cluster differs for every member, this or any other change 
 refused if it omits a running member, lists one as 0.0.0.0, or has an address at which the others cannot reach it;
 update that member first. A member that is down cannot be checked. If it is not listed, it gets a placeholder such as
 tcp://unknown-4.invalid:7411, until you update, replace or remove it.
+
+A node whose --cluster differs for every member avoids the stored addresses, because it may be a copy of a machine that
+is still in use.
 """
 CONDITIONS: Final = {"add": NEW_NODE_NOTES, "replace": NEW_NODE_NOTES, "update": UPDATE_NOTES}
 EXAMPLES: Final = """
@@ -56,7 +62,7 @@ lessor member can-stop 2                   wait until the others can do without 
 SUBCOMMANDS: Final = {
     "list": (
         "list the members",
-        "List the members and their client endpoints.",
+        "List the members and their client endpoints. Warn if one has not responded two seconds after the majority.",
         "lessor member list\nlessor member list --json",
     ),
     "add": (

@@ -29,7 +29,7 @@ Each node reports its own view:
   HELD, WAITING     the number of held and waiting claims
 
 Below the table are the members that are missing from --endpoints, the addresses that each node listens on, and the
-conditions of the cluster and its nodes, each with its cause and remedy (docs/operations/conditions.md).
+conditions of the cluster and its nodes (docs/operations/conditions.md), each with its cause and remedy.
 The exit code is 0 as long as the cluster has a majority and a leader. To fail on any fault, use `lessor doctor`.
 """
 EXAMPLES = """
