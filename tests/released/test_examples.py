@@ -32,8 +32,12 @@ def test_the_latest_release_is_recorded():
 
 @pytest.mark.parametrize("blocks", mostly_slow(list_pages()))
 def test_the_python_examples_run_and_release_their_locks(blocks, tmp_path, monkeypatch):
+    # The examples of 0.11.0 and 0.12.0 import a helper that their readers copied from the manual.
+    (tmp_path / "shielding.py").write_text(manual.example("# shielding.py\n").text, encoding="utf-8")
+    monkeypatch.syspath_prepend(tmp_path)
+    programs = [block for block in blocks if block.language == "python"]
     with provide_names(tmp_path, monkeypatch) as names:
-        printed = manual.run([block for block in blocks if block.language == "python"], names, names["endpoints"])
+        printed = manual.run(programs, names, names["endpoints"], patient=True)
         wait_for_releases(names["endpoints"])
     for block, following in pairwise(blocks):
         assert following.language != "text" or following.text in printed[block]
