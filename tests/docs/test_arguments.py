@@ -25,7 +25,6 @@ JOBS = {
     r"once\(.*testrun_uid": {"keep": "1d"},
     r"once\(.*'import-day'": {"keep": "30d", "timeout": TASK_S},
     r"rate_limit\((name|'geocoder'|'llm-)": {"per": "63s"},
-    r"rate_limit\('provider'": {"per": "63s", "timeout": 5},
     r"rate_limit\(.*'llm-user'": {"per": "1m"},
     r"rate_limit\(\('(api|search)'": {"per": "1m", "timeout": 0},
     r"singleton\(.*every=": {},
