@@ -59,7 +59,7 @@ SURVEY_ROUND_S = 0.5
 """How long a round waits for connections that may have reached a hung node."""
 
 UNREACHABLE_ERROR = "cannot be reached"
-"""The error reported if the connection is refused, or the host is unreachable or does not exist."""
+"""The error reported if the connection is refused or times out, or the host is unreachable or does not exist."""
 
 CLOSED_ERROR = "connection closed by peer"
 """The error reported if the connection is accepted, then closed without a response."""

@@ -3,6 +3,7 @@
 import dataclasses
 import os
 import signal
+import socket
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import Any
@@ -142,7 +143,7 @@ def test_a_healthy_cluster_has_a_good_line_for_each_check() -> None:
 def test_a_node_that_is_down_leaves_no_spare_node() -> None:
     down, spare = problems(probe(status(1, unseen=[3], closed=[3]), status(2, unseen=[3]), UNREACHABLE_ERROR))
     assert (down.level, down.node, down.endpoint) == (FAULT, 3, ENDPOINTS[3])
-    assert "start the node, open port 7411" in down.remedy
+    assert "start the node (or restart it if it is hung), open port 7411" in down.remedy
     assert spare.level == WARNING
     assert "only 2 of 3 nodes are running" in spare.text
 
@@ -226,6 +227,23 @@ def test_a_discovered_member_that_may_be_running_is_not_to_be_started(error: str
     result = probe(status(1, unseen=[3]), status(2, unseen=[3]), error, user_endpoints=(ENDPOINTS[1],))
     member, _ = problems(result)
     assert member.remedy.startswith(remedy)
+
+
+@pytest.mark.slow
+def test_a_hung_node_whose_backlog_is_full_is_not_reported_as_stopped() -> None:
+    require_linux("a full backlog that drops connections instead of refusing them")
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as hung, socket.create_connection(hung.getsockname()):
+        endpoint = f"tcp://127.0.0.1:{hung.getsockname()[1]}"
+        result = ProbeResult((endpoint,), query_status([endpoint], timeout=60).nodes)
+        expect_problem(result, FAULT, "endpoints", "timed out", "if it is hung")
+
+        def is_named() -> bool:
+            with pytest.raises(lessor.Unavailable) as caught:
+                client.ping()
+            return "timed out" in str(caught.value).partition(f"{endpoint}: ")[2]
+
+        with lessor.connect(endpoint, request_timeout=3) as client:
+            until(is_named, "the client names the timeout")
 
 
 def test_two_wrong_data_directories_get_consistent_advice() -> None:

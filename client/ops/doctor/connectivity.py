@@ -7,6 +7,7 @@ from ....core.effects import Role
 from ....core.endpoints import is_valid, parse
 from ....core.listening import is_loopback
 from ....transport.resolver import parse_host
+from ....transport.sockets import CONNECT_FAILURE
 from ..formatting import pluralize
 from ..status import CLOSED_CAUSES, CLOSED_REMEDY, ClusterStatus, Failure, NodeStatus
 from .model import GOOD, SECURITY, Finding, ProbedCluster, format_nodes
@@ -68,7 +69,7 @@ def _explain_error(node: NodeStatus) -> tuple[str, str]:
     port = parse(node.endpoint)[1]
     otherwise = f"open port {port} to this machine, or correct the endpoint"
     if node.failure is Failure.UNREACHABLE:
-        return "connection refused or host unreachable", f"start the node, {otherwise}"
+        return CONNECT_FAILURE, f"start the node (or restart it if it is hung), {otherwise}"
     if node.failure is Failure.TIMED_OUT:
         cause = f"{node.error}, so the node is hung, a firewall is dropping packets, or this is not a client port"
         return cause, f"check the node's log, {otherwise}"
@@ -101,8 +102,8 @@ def _diagnose_member(cluster: ProbedCluster, node: NodeStatus) -> Finding:
             return Finding(WARNING, "endpoints", text, remedy, node_id, node.endpoint)
     else:
         text = f"node {node_id} is not responding at {address}, and no peer has heard from it"
-        remedy = "start it, or check its log and the network"
-        if node.failure is not Failure.UNREACHABLE:  # its process may still be running
+        remedy = "start it (or restart it if it is hung), or check its log and the network"
+        if node.failure is not Failure.UNREACHABLE:  # its process is probably still running
             text = f"{text}: {node.error}"
             remedy = "check its host, its log and the network, and restart it if it is hung"
     return Finding(FAULT, "endpoints", text, remedy, node_id, node.endpoint)

@@ -30,7 +30,7 @@ _ABANDONED = 0
 """An event that ZeroMQ does not use: a local directory was retired or deleted."""
 
 _CAUSES: dict[int, str] = {
-    zmq.EVENT_CLOSED: "connection refused or host unreachable",
+    zmq.EVENT_CLOSED: sockets.CONNECT_FAILURE,
     zmq.EVENT_DISCONNECTED: "connection closed by peer",
 }
 
