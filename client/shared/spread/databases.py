@@ -1,4 +1,15 @@
-"""Does for a spread's threads what Flask-SQLAlchemy and Django do for a request. It imports neither of them."""
+"""Does for a spread's threads what Flask-SQLAlchemy and Django do for a request. It imports neither of them.
+
+Both clean up only after a request, so a handler's cleanup happens here, before its shard is released. A cleanup that
+fails is logged, and the others still run.
+
+- Flask-SQLAlchemy 3 ties a session to the application context, which handlers inherit from the caller. They must not
+  share that session, because one's rollback would lose another's rows. So each run of a handler or of the list's
+  function gets its own, but only in the blocking API.
+- Django ties a connection to a thread. A handler's thread, and the list's thread in either API, close their connections
+  when they end, except those that threads share. An asyncio handler has no thread of its own, so nothing is closed
+  for it.
+"""
 
 import os
 import sys

@@ -92,7 +92,7 @@ def identify_failure(error: BaseException) -> int:
     """Return a hash of the classes and places that the error's traceback shows, with its causes and members.
 
     How often one occurs is ignored. That varies with the depth of a recursion, the number of retries or failed tasks,
-    and how often a stored exception has been raised.
+    and how often a stored exception has been raised. Messages are ignored too, because they often name a shard.
     """
     origins: dict[int, object] = {}  # by ID, since a chain can have a cycle and an exception can be unhashable
     pending = [error]
