@@ -3,8 +3,8 @@
 Start with `Gateway._handle_request` and `Gateway._submit` in `gateway.py`, which carry a request to the log, and then
 read `Gateway._handle_applied`, which carries the result back. The gateway owns one object for each of its other jobs,
 and none of those objects refers back to it. Like all of `core/`, this package does no I/O: its shell,
-`actors/gateway.py`, owns the client port. "Load" in docs/internals/protocol.md gives the numbers behind the limits
-below.
+`actors/gateway.py`, owns the client port. "Load" in docs/internals/protocol.md and `core/limits.py` give the numbers
+behind the limits below.
 
 The checks on a request
 -----------------------

@@ -2,8 +2,8 @@
 
 The log is a sequence of numbered slots. Every node applies the same entry in each slot to its own copy of the lease
 state (`core/state/`), so all copies agree (P1 in docs/reference/guarantees.md). This package decides which entry that
-is, and knows almost nothing about locks. "Consensus" in docs/internals/protocol.md specifies the messages and their
-timing.
+is, and knows almost nothing about locks. "Consensus" in docs/internals/protocol.md specifies the messages, and
+`core/limits.py` has their timeouts.
 
 Nothing here reads a clock, a socket or a file. Each role is a class whose `step` method takes one message and returns
 `Effects`, which are the rows to write and the messages to send. Time and randomness arrive in a `Tick` message. The

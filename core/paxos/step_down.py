@@ -20,7 +20,8 @@ class ProgressTimeout:
     """How long a leader waits for a slot to be chosen before it steps down.
 
     The timeout is longer if the leader's promise or its latest slots were slow, until a slot is chosen promptly. It
-    doubles if this node is re-elected soon after stepping down and no other leader made prompt progress in between.
+    doubles if this node is re-elected soon after stepping down and no other leader made prompt progress in between. The
+    proposer adds the time that large slots need for their transfer.
     """
 
     def __init__(self) -> None:
