@@ -115,7 +115,6 @@ nav:
           - operations/inspecting.md
           - operations/work.md
           - operations/monitoring.md
-          - operations/dashboard.md
           - operations/troubleshooting.md
           - operations/conditions.md
       - Maintain:
@@ -123,7 +122,6 @@ nav:
           - operations/backup.md
           - operations/upgrade.md
           - operations/storage.md
-          - operations/stores.md
   - Reference:
       - Interfaces:
           - Python API: [reference/api.md]

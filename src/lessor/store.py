@@ -1,6 +1,6 @@
 """The interface for keeping a node's journal and lease state in a key-value store of your own.
 
-See docs/operations/stores.md.
+See docs/operations/storage.md#custom-stores.
 Implement `KeyValueStore`, test it with `lessor.testing.StoreContract`, and pass its factory to `lessor serve --store`
 or `lessor.embedded(store=...)`. This module needs only the standard library.
 

@@ -53,14 +53,15 @@ def test_every_documented_command_line_is_valid(source: str, line: str, monkeypa
 
 @pytest.mark.slow
 def test_the_documented_namespace_and_semaphore_commands_work(service: str, run: Run) -> None:
-    for snippet in (
-        "lessor namespace create reports",
-        "lessor namespace alter reports",
+    for text in (
+        typed("lessor namespace create reports"),
+        "lessor namespace alter reports --lock-delay 0",
         "lessor namespace describe reports",
-        "lessor semaphore create partner-api",
-        "lessor semaphore resize partner-api",
+        "lessor namespace drop reports",
+        typed("lessor semaphore create partner-api"),
+        typed("lessor semaphore resize partner-api"),
     ):
-        for line in typed(snippet).splitlines():
+        for line in text.splitlines():
             args, rest = split_command(split_arguments(line))
             result = run(*args, "--endpoints", service, *(["--", *rest] if rest else []))
             assert result.code == 0, (line, result)

@@ -64,19 +64,6 @@ def partner_semaphore(terminal: Terminal) -> None:
     run(typed("lessor semaphore create partner-api --limit 4"))
 
 
-def reports_namespace(terminal: Terminal) -> None:
-    server(terminal)
-    run(typed("lessor namespace create reports"))
-
-
-def registers(terminal: Terminal) -> None:
-    reports_namespace(terminal)
-    with connect() as client:
-        for job in ("export", "import"):
-            with client.lock(("jobs", job), ttl=600) as lease:
-                lease.write(b"done")
-
-
 def held_lock(terminal: Terminal) -> Embedded:
     node = server(terminal)
     with connect("h7:2210") as client:
@@ -122,12 +109,6 @@ def _restore(terminal: Terminal, old: Embedded) -> None:
 def restored_server(terminal: Terminal) -> None:
     _ignore_the_machine(terminal)
     _restore(terminal, backup(terminal))
-
-
-def lock_held_before_a_restore(terminal: Terminal) -> None:
-    node = held_lock(terminal)
-    run("lessor backup monday.lessor")
-    _restore(terminal, node)
 
 
 def key_issued_after_the_backup(terminal: Terminal) -> None:
