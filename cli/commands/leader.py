@@ -103,7 +103,7 @@ def _describe_unreachable(cluster: ClusterStatus, node_id: int) -> str:
         return f"node {node_id} is not a member of the cluster, whose nodes are {', '.join(map(str, members))}"
     if all(node.endpoint != members[node_id] for node in cluster.nodes):
         return f"node {node_id} did not respond at any address in --endpoints; try adding {members[node_id]}"
-    return f"node {node_id} is not responding at {members[node_id]}; start it, then try again"
+    return f"node {node_id} is not responding at {members[node_id]}; start or restart it, then try again"
 
 
 def _wait_for_new_leader(options: argparse.Namespace, before: ClusterStatus) -> int:

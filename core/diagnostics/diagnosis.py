@@ -251,7 +251,7 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
     statuses = [status for status in responses.values() if status is not None]
     if not statuses:
         return (
-            ConditionKind.NO_RESPONSE.create(0, "no node is responding", "start the nodes, or correct --endpoints"),
+            ConditionKind.NO_RESPONSE.create(0, "no node is responding", "start the nodes (or restart any that are hung), or correct --endpoints"),
         )
     clusters = {status.identity: endpoint for endpoint, status in responses.items() if status and status.identity}
     if len(clusters) > 1:  # any further diagnosis would confuse nodes with the same ID
@@ -585,7 +585,7 @@ def _check_availability(
         cause = f"only {count} of {size} nodes {state}: if one more fails, nothing can be acquired"
         yield ConditionKind.NO_FAULT_TOLERANCE.create(0, cause, "bring the others back")
     for member in down:
-        remedy = "start it, or check its log and the network"
+        remedy = "start it (or restart it if it is hung), or check its log and the network"
         yield ConditionKind.MEMBER_DOWN.create(
             member.node,
             f"member node {member.node} is unreachable at {member.endpoint}",

@@ -52,7 +52,7 @@ def test_every_documented_command_line_is_valid(source: str, line: str, monkeypa
 
 
 @pytest.mark.slow
-def test_the_documented_namespace_and_semaphore_commands_work(service: str, run: Run) -> None:
+def test_the_commands_for_namespaces_and_semaphores_work(service: str, run: Run) -> None:
     for text in (
         typed("lessor namespace create reports"),
         "lessor namespace alter reports --lock-delay 0",

@@ -179,7 +179,7 @@ def test_node_that_has_just_exited_may_still_count_as_seen() -> None:
     finding = expect_problem(
         probe(status(1), status(2), UNREACHABLE_ERROR), FAULT, "endpoints", "nodes 1 and 2 recently heard from it"
     )
-    assert finding.remedy.startswith("restart the node if it has just exited; otherwise, allow connections")
+    assert finding.remedy.startswith("restart the node if it has just exited or hung; otherwise, allow connections")
 
 
 def test_non_member_endpoint_is_a_fault_if_all_members_respond() -> None:

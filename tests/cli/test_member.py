@@ -320,7 +320,8 @@ def test_command_fails_if_no_node_responds(kind: str, run: Run) -> None:
     node = ["1"] if kind == "remove" else []
     result = run("member", kind, *node, "--endpoints", DEAD_ENDPOINT, "--request-timeout", "0.1")
     assert result.code == exit_codes.FAILED
-    assert result.err == f"lessor member {kind}: no node is responding; start the nodes, or correct --endpoints\n"
+    remedy = "start the nodes (or restart any that are hung), or correct --endpoints"
+    assert result.err == f"lessor member {kind}: no node is responding; {remedy}\n"
 
 
 @pytest.mark.deep

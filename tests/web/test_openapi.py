@@ -38,9 +38,8 @@ def test_the_spec_has_what_client_generators_need() -> None:
 def test_every_error_code_is_documented() -> None:
     described = build_spec()["components"]["schemas"]["Error"]["properties"]["code"]["description"]
     assert [kind.code for kind in ERROR_KINDS.values() if f"`{kind.code}` ({kind.status})" not in described] == []
-    rows = re.findall(r"^\| (\d+) \| `(\w+)` \|", manual.page_with("| Status | `code` |").text, re.MULTILINE)
-    assert rows
-    assert set(rows) <= {(str(kind.status), kind.code) for kind in ERROR_KINDS.values()}
+    rows = re.findall(r"^\| `(\w+)` \| (\d+) \|", manual.page_with("| Code | Status |").text, re.MULTILINE)
+    assert set(rows) == {(kind.code, str(kind.status)) for kind in ERROR_KINDS.values()}
     assert len({kind.code for kind in ERROR_KINDS.values()}) == len(ERROR_KINDS)
 
 

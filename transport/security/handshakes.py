@@ -102,7 +102,7 @@ class HandshakeTracker:
     def on_event(self, event: int, detail: int) -> None:
         """Handle a monitor event."""
         match event:
-            case zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CLOSED:  # CLOSED means that nothing is listening
+            case zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CLOSED:  # CLOSED means that no connection was made
                 self._set_refusal("")
                 self.is_diagnosing, self._failures, self._greetings = False, 0, 0
             case zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL if detail == MECHANISM_MISMATCH:

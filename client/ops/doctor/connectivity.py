@@ -57,7 +57,7 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
         cause = f"{node.error}, although {format_nodes(peers)} recently heard from it"
         remedy = f"allow connections from this machine to port {parse(endpoint)[1]}"
         if node.failure is Failure.UNREACHABLE:
-            remedy = f"restart the node if it has just exited; otherwise, {remedy}"
+            remedy = f"restart the node if it has just exited or hung; otherwise, {remedy}"
     else:
         cause, remedy = _explain_error(node)
     symptom = f"node {node_id} is not responding at {endpoint}" if node_id else f"{endpoint} is not responding"
