@@ -92,7 +92,7 @@ def test_a_transfer_to_a_stopped_node_says_where_it_is_missing(cluster: Cluster,
     follower = cluster.wait_for_leader() % 3 + 1
     cluster.kill(follower)
     try:
-        expected = f"node {follower} is not responding at {cluster.endpoint_of(follower)}; start it"
+        expected = f"node {follower} is not responding at {cluster.endpoint_of(follower)}; start or restart it"
         arguments = ("leader", "transfer", "--to", str(follower), "--endpoints", cluster.endpoints)
         until(lambda: expected in run(*arguments).err, "the node is named")
     finally:
