@@ -251,7 +251,9 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
     statuses = [status for status in responses.values() if status is not None]
     if not statuses:
         return (
-            ConditionKind.NO_RESPONSE.create(0, "no node is responding", "start the nodes (or restart any that are hung), or correct --endpoints"),
+            ConditionKind.NO_RESPONSE.create(
+                0, "no node is responding", "start the nodes (or restart any that are hung), or correct --endpoints"
+            ),
         )
     clusters = {status.identity: endpoint for endpoint, status in responses.items() if status and status.identity}
     if len(clusters) > 1:  # any further diagnosis would confuse nodes with the same ID

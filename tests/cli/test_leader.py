@@ -68,7 +68,11 @@ def test_an_impossible_transfer_is_refused_with_the_reason(cluster: Cluster, ser
     for args, endpoints, message in (
         (("--to", "9"), cluster.endpoints, "node 9 is not a member of the cluster, whose nodes are 1, 2, 3"),
         ((), service, "the cluster has only one node"),
-        ((), DEAD_ENDPOINT, "no node is responding; start the nodes (or restart any that are hung), or correct --endpoints"),
+        (
+            (),
+            DEAD_ENDPOINT,
+            "no node is responding; start the nodes (or restart any that are hung), or correct --endpoints",
+        ),
     ):
         _, result = transfer(cluster, run, *args, endpoints=endpoints)
         assert (result.code, result.err) == (exit_codes.FAILED, f"lessor leader transfer: {message}\n")
