@@ -32,7 +32,7 @@ UNAVAILABLE: Final = 121
 """The service timed out or was overloaded. The message says whether the request may have taken effect."""
 
 LEASE_LOST: Final = 122
-"""The lease was lost while it was still needed. Any command running under it was stopped."""
+"""The lease was lost while it was still needed. Any command that was still running was stopped."""
 
 NOT_EXECUTABLE: Final = 126
 """The command was found but could not be executed."""
@@ -63,7 +63,7 @@ MEANINGS: Final = {
     "78": "serve: the data directory is corrupt, missing, not writable or another node's; a restart will not help",
     "120": "lock, hold: the lease was not granted in time and is definitely not held; nothing was run",
     "121": "the service timed out or was overloaded",
-    "122": "lock, hold: the lease was lost; any command running under it was stopped",
+    "122": "lock, hold: the lease was lost; any command that was still running was stopped",
     "126": "lock: the command could not be executed",
     "127": "lock: the command was not found",
     "128+N": "terminated by signal N (130: Ctrl-C)",

@@ -65,11 +65,13 @@ def _hold(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) ->
         received = signals.next(CHECK_INTERVAL_S)
         if received is None or received.number not in FORWARDED:
             continue
-        if release(lease, options):
-            _print_event(lease, options, "released", f"released {format_names(options)}")
-            return exit_codes.OK
-        if lease.loss is None:
-            return exit_codes.UNAVAILABLE  # `release` has already reported the error
+        is_answered = release(lease, options)
+        if lease.loss is not None:
+            break
+        if not is_answered:
+            return exit_codes.UNAVAILABLE
+        _print_event(lease, options, "released", f"released {format_names(options)}")
+        return exit_codes.OK
     report(get_command_name(options), f"the lease on {format_names(options)} was lost: {lease.why_lost}")
     if options.json:
         print_json_line(_to_json(lease, "lost", options.ttl))

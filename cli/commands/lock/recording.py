@@ -12,6 +12,7 @@ from ....core.errors import BadRequest
 from ....core.wire.validation import check_path
 from ... import exit_codes
 from ...output import format_duration
+from .claim import conclude_command
 from .messages import report
 from .signals import TERMINATING, SignalReceiver
 from .supervisor import run_under_lease
@@ -60,11 +61,15 @@ def run_and_record(options: argparse.Namespace, lease: Lease, signals: SignalRec
     except BaseException as error:
         recorder.end(describe_exception(error) or type(error).__name__)
         raise
-    if any(exits):
-        recorder.end(_name_signal(code - exit_codes.SIGNALLED))
-    else:
-        recorder.end(LEASE_LOST if code == exit_codes.LEASE_LOST and not exits else describe_exit(code))
-    return code
+    if not exits:
+        recorder.end(LEASE_LOST if code == exit_codes.LEASE_LOST else describe_exit(code))
+        return code
+
+    def record_end() -> bool:
+        recorder.end(_name_signal(code - exit_codes.SIGNALLED) if any(exits) else describe_exit(code))
+        return recorder.has_recorded_end
+
+    return conclude_command(lease, options, code, record_end)
 
 
 def _name_signal(number: int) -> str:
