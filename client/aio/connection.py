@@ -121,9 +121,14 @@ class AsyncConnection(BaseConnection):
         return await self.request_leases(start, convert=convert, on_abandon=Wait.abandon)
 
     def run_step(self, step: Callable[[], object]) -> None:
+        """Run a protocol step at once or, if the event loop is running in another thread, leave it to the loop."""
+        engine = self._engine
+        if engine is not None and not is_current_loop(engine.loop) and engine.loop.is_running():
+            self.run_soon(step)
+            return
         super().run_step(step)
-        if self._engine is not None:
-            self._engine.wake()
+        if engine is not None:
+            engine.wake()
 
     def run_soon(self, step: Callable[[], object]) -> None:
         """Run a protocol step in the event loop without waiting for it. Thread-safe."""
@@ -257,12 +262,6 @@ class AsyncConnection(BaseConnection):
         """Wait up to `timeout_ms` for the shutdown to finish."""
         if self._engine is not None and not is_current_loop(self._engine.loop):
             self._engine.join(timeout_ms / 1000)
-
-    def _run_at_exit(self, step: Callable[[], object]) -> None:
-        if self._engine is not None and self._engine.loop.is_running():
-            self.run_soon(step)
-        else:
-            self.run_step(step)
 
     def _ensure_engine(self) -> LoopEngine:
         self.check_open()

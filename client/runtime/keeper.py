@@ -59,7 +59,7 @@ class Keeper:
             self._memory = mmap.mmap(file.fileno(), 8 * SLOT_COUNT)
             self._shared = memoryview(self._memory).cast("q")
             self._shared[HOLD_UNTIL] = record.hold_until_ms
-            self.report_progress()
+            self.report_progress(record.progress_at_ms)
             key = protocol.credentials.to_line() if protocol.credentials else ""
             config = {"endpoints": protocol.endpoints, "ticket": ticket, "parent": os.getpid(), "signal": signum}
             if signum:  # /proc may belong to another PID namespace, so the keeper cannot derive the path
@@ -138,10 +138,10 @@ class Keeper:
             self._process.returncode,
         )
 
-    def report_progress(self) -> None:
+    def report_progress(self, at_ms: int) -> None:
         """Tell the keeper that the work is making progress."""
         if self._record.progress_ms:
-            self._shared[RENEW_UNTIL] = self._record.progress_at_ms + self._record.progress_ms
+            self._shared[RENEW_UNTIL] = at_ms + self._record.progress_ms
 
     def handle_change(self, record: LeaseRecord) -> None:
         """Tell the keeper to exit once the lease has ended."""

@@ -167,7 +167,7 @@ class BaseConnection:
         return wait
 
     def run_step(self, step: Callable[[], object]) -> None:
-        """Run a step that uses the protocol but needs no response."""
+        """Run a step that uses the protocol but needs no response. Any thread may call this."""
         self.protocol.now_ms = now_ms()
         step()
 
@@ -218,13 +218,9 @@ class BaseConnection:
             if not releases:
                 finished.set()
 
-        self._run_at_exit(decide)
+        self.run_step(decide)
         finished.wait(timeout_ms / 1000)
         return has_begun.is_set()
-
-    def _run_at_exit(self, step: Callable[[], object]) -> None:
-        """Run a protocol step from the exiting thread, which may not be where the protocol runs."""
-        self.run_step(step)
 
     def reset_after_fork(self) -> None:
         """Start afresh in a forked child. Existing leases stay with the parent."""

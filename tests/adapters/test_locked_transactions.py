@@ -14,6 +14,7 @@ from lessor.fencing.confirm import confirm
 from lessor.fencing.paths import Fence
 
 from ..support import databases
+from ..support.missed_notices import miss_notices
 from ..support.names import UNICODE_NAME
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
@@ -60,6 +61,18 @@ def test_a_superseded_commit_comes_before_the_successors_read(site, transaction,
     transaction.commit()
     successors[0].result(60)
     assert site.database.balance() == 11
+
+
+def test_a_loss_that_the_release_reveals_after_the_commit_is_only_logged(
+    site, transaction, observer, monkeypatch, caplog
+):
+    miss_notices(monkeypatch)
+    lease = transaction.lock(NAME, ttl=600)
+    transaction.write(transaction.read() + 10)
+    transaction.before_commit(lambda: observer.break_lease(lease.token, "stands for a pause"))
+    transaction.commit()
+    assert site.database.balance() == 10
+    until(lambda: f"(token {lease.token}) was lost" in caplog.text, "the loss is logged")
 
 
 def supersede_before_the_fence(site, observer, monkeypatch, name, *, pruned=False):

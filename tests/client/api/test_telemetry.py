@@ -4,6 +4,7 @@ import asyncio
 import subprocess
 import sys
 import threading
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 import lessor
 from lessor.client.shared import telemetry
 
+from ...support.missed_notices import miss_notices
 from ...support.nodes import running_node
 from ...support.waiting import until
 
@@ -60,6 +62,14 @@ def test_waits_and_holds_are_children_of_the_current_span(otel):
         assert {span.parent.span_id for span in otel.spans} == {parent.context.span_id}
         assert {(span.attributes["lessor.name"], span.status.is_ok) for span in otel.spans} == {("account/42", True)}
         assert otel.spans[2].attributes["lessor.token"] == lease.token
+
+
+@pytest.mark.parametrize("guard", [lessor.lock, partial(lessor.once, keep="1h")], ids=["lock", "once"])
+def test_a_loss_that_only_the_release_reveals_counts_once(otel, client, monkeypatch, guard):
+    miss_notices(monkeypatch)
+    with pytest.raises(lessor.LeaseLost):
+        guard("x")(lambda: client.break_lease(client.describe("x")[0].token, "stuck"))()
+    assert outcomes(otel) == ["granted", "lost"]
 
 
 def test_a_loss_counts_once_and_no_label_has_an_id(otel, client):
