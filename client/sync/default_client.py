@@ -7,7 +7,7 @@ import functools
 import inspect
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from ...core.endpoints import DEFAULT_ENDPOINTS
 from ...core.wire.resources import Resource
@@ -15,7 +15,7 @@ from ..durations import Duration
 from ..errors import BadRequest
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options
 from ..shared.client_ref import ClientRef
-from ..shared.settings import current_settings, resolve
+from ..shared.settings import resolve
 from .client import Client
 from .default_lock import lock, try_lock  # noqa: F401 - for pickles
 from .lease import Lease
@@ -32,46 +32,54 @@ class _DefaultClient(Client):
     """
 
     def __init__(self) -> None:
-        pass
+        self._target = ClientRef(LeaseClient)
 
     def __repr__(self) -> str:
         return "<the default Client>"
 
-    def __reduce__(self) -> tuple[Callable[[], Client], tuple[()]]:  # type: ignore[override]
-        return default_client, ()
+    def __reduce__(self) -> tuple[type[Client], tuple[()], dict[str, object]]:  # type: ignore[override]
+        """Send the reference, so that this client and the recipes that contain it follow the same rule as a lock."""
+        return _DefaultClient, (), {"_target": self._target}
+
+    def __copy__(self) -> Self:
+        return self
+
+    def __deepcopy__(self, _memo: object) -> Self:
+        """Stay in this process, where a copy of a recipe must go on following the settings."""
+        return self
 
     def __getattr__(self, name: str) -> Any:
         if name == "namespace":
-            return _get_or_preview_client().namespace
+            return _get_or_preview_client(self._target).namespace
         if name in ("_config", "_connection"):
-            return getattr(self._ref().get(), name)
+            return getattr(self._target.get(), name)
         raise AttributeError(f"the default client has no attribute {name!r}")
 
     @property
     def holder(self) -> str:
-        return _get_or_preview_client().holder
+        return _get_or_preview_client(self._target).holder
 
     def close(self) -> None:
         """Do nothing, because closing would release the locks of the whole process."""
 
     def _ref(self) -> ClientRef[LeaseClient]:
-        return ClientRef(LeaseClient)
+        return self._target
 
 
-def _get_or_preview_client() -> LeaseClient:
+def _get_or_preview_client(target: ClientRef[LeaseClient]) -> LeaseClient:
     """Return the pooled client or, if there can be none yet, one with the same settings that must never connect."""
     try:
-        return ClientRef(LeaseClient).get()
+        return target.get()
     except (BadRequest, RuntimeError):  # no endpoints, or no event loop
-        settings = resolve(current_settings())
+        settings = resolve(target.settings)
         return LeaseClient(**replace(settings, endpoints=settings.endpoints or DEFAULT_ENDPOINTS).to_arguments())
 
 
 def _forward(method: Callable[..., Any]) -> Callable[..., Any]:
     """Return a method that runs wholly on one pooled client, even if the settings change during the call."""
 
-    def call(_: Client, /, *args: Any, **kwargs: Any) -> Any:
-        return getattr(ClientRef(LeaseClient).get(), method.__name__)(*args, **kwargs)
+    def call(self: _DefaultClient, /, *args: Any, **kwargs: Any) -> Any:
+        return getattr(self._target.get(), method.__name__)(*args, **kwargs)
 
     return functools.wraps(method)(call)
 
@@ -90,6 +98,9 @@ def default_client() -> Client:
 
     It can be created at import time, since each call follows the settings at that moment, and raises BadRequest if they
     have no endpoints. The connection is shared, and `close` leaves it open.
+
+    It can be pickled, and so can most recipes that it creates. As with a lock, the sender's namespace and settings
+    apply unless the receiver has configured its own.
     """
     return _DEFAULT_CLIENT
 

@@ -28,7 +28,7 @@ from ...shared.functions import ensure_finished, prepare_decorator
 from ...shared.nesting_warnings import warn_about_nesting
 from ...shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, Period, find_period
 from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
-from ...shared.settings import resolve
+from ...shared.settings import find_endpoints, resolve
 from ...shared.unused_marks import UnusedMarks
 from ..denials import look_up_relative
 from ..lease import Lease, OnLost
@@ -192,11 +192,21 @@ class _Job:
     data: bytes = b""
     every: Duration | None = None
     overdue_after_ms: int = 0
+    follows_sender: bool = False
+
+    def __getstate__(self) -> dict[str, object]:
+        """Note whether the sender's namespace is from its URL. A job follows that, but not LESSOR_NAMESPACE."""
+        if self.client.client is not None:
+            return vars(self)
+        _, in_url = find_endpoints(self.client.settings.endpoints)
+        return vars(self) | {"follows_sender": self.follows_sender or in_url is not None}
 
     def run(self, name: Name, function: Callable[[], R]) -> R | Skipped:
         if self.client.client is not None:
             return self._run_if_due(self.client.client, name, function)
-        settings = resolve(self.client.settings, inherit_namespace=False, default_endpoints=DEFAULT_ENDPOINTS)
+        given = self.client.settings
+        inherit = self.follows_sender and given.sender_namespace is not None  # None if the worker has its own settings
+        settings = resolve(given, inherit_namespace=inherit, default_endpoints=DEFAULT_ENDPOINTS)
         return self._run_if_due(self.client.get(settings), name, function)
 
     def _run_if_due(self, client: LeaseClient, name: Name, function: Callable[[], R]) -> R | Skipped:
