@@ -188,13 +188,36 @@ class Client(LeaseClient):
         )
 
     def semaphore(
-        self, name: Name, limit: int | None = None, *, timeout: Duration | None = None, ttl: Duration | None = 30.0
+        self,
+        name: Name,
+        limit: int | None = None,
+        *,
+        timeout: Duration | None = None,
+        ttl: Duration | None = 30.0,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
+        cancel_on_loss: bool = False,  # asyncio only
     ) -> Semaphore:
         """Return a counting semaphore. See `lessor.recipes.Semaphore`.
 
         Prefer `lessor.aio.semaphore`, which needs no client and describes the arguments.
         """
-        return Semaphore(self, name, limit, timeout=timeout, ttl=ttl)
+        return Semaphore(
+            self,
+            name,
+            limit,
+            timeout=timeout,
+            ttl=ttl,
+            data=data,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+            cancel_on_loss=cancel_on_loss,  # asyncio only
+        )
 
     def reentrant_lock(
         self,

@@ -2,17 +2,28 @@
 
 from __future__ import annotations
 
-from typing import cast
+from typing import Literal, cast
 
 from ..durations import Duration
 from ..errors import BadRequest
 from ..resources import Name
 from .default_client import default_client
+from .lease import Lease, OnLost  # noqa: F401 - `get_type_hints` needs Lease to resolve OnLost
 from .recipes.semaphore import Semaphore
 
 
 def semaphore(
-    name: Name, limit: int | None = None, *, timeout: Duration | None = None, ttl: Duration | None = 30.0
+    name: Name,
+    limit: int | None = None,
+    *,
+    timeout: Duration | None = None,
+    ttl: Duration | None = 30.0,
+    data: bytes = b"",
+    max_hold: Duration | None = None,
+    progress_timeout: Duration | None = None,
+    on_lost: OnLost | None = None,
+    keeper: Literal["process"] | None = None,
+    cancel_on_loss: bool = False,  # asyncio only
 ) -> Semaphore:
     """Let at most `limit` blocks or calls run at the same time, on all hosts. Use it in `async with` or to decorate.
 
@@ -29,6 +40,12 @@ def semaphore(
         timeout: how long a block, a decorated function or `acquire()` waits for a unit. None waits forever, and 0 does
             not wait. A web request should wait for only a few seconds.
         ttl: how long a unit stays taken after its holder has died.
+        data: stored with the lease and visible to other clients.
+        max_hold: the maximum total time to hold a unit.
+        progress_timeout: renew a unit only as long as `lease.progress()` is called at least this often. A decorated
+            function gets no lease on which to call it, so use a block, or `max_hold`.
+        on_lost: see `lessor.aio.lock`.
+        keeper: see `Client.acquire`.
 
     Raises:
         AcquireTimeout, Unavailable, ServiceBusy, NotAllowed: on entry, as for `lessor.aio.lock`.
@@ -42,12 +59,29 @@ def semaphore(
     Like `lessor.aio.lock`, it uses the default client, and connects when it is first acquired. You can create it at
     import time, and share it between threads, tasks and event loops. A function that it decorates can be pickled.
 
-    For a lock's other options, use `lessor.aio.lock(lessor.units(name, 1, limit))`. For a name that depends on a
-    function's arguments, use `@lessor.aio.lock(lambda user: lessor.units(("exports", user), 1, limit))`.
+    The options apply to blocks and decorated functions, and are the defaults of `acquire`, `try_acquire` and
+    `try_acquire_free`. The last two never wait for a unit, so they ignore the semaphore's `timeout`.
+
+    In asyncio, `cancel_on_loss` cancels a block or a decorated function if its unit is lost. Those three methods then
+    raise BadRequest, because they have no block to cancel.
+
+    For a name that depends on a function's arguments, use
+    `@lessor.aio.lock(lambda user: lessor.units(("exports", user), 1, limit))`.
     """
     if isinstance(cast("object", name), int) or callable(name):
         raise BadRequest(
             'a semaphore needs a fixed name, as in lessor.aio.semaphore("exports", 3); for one that depends on a '
             'function\'s arguments, use @lessor.aio.lock(lambda user: lessor.units(("exports", user), 1, 3))'
         )
-    return default_client().semaphore(name, limit, timeout=timeout, ttl=ttl)
+    return default_client().semaphore(
+        name,
+        limit,
+        timeout=timeout,
+        ttl=ttl,
+        data=data,
+        max_hold=max_hold,
+        progress_timeout=progress_timeout,
+        on_lost=on_lost,
+        keeper=keeper,
+        cancel_on_loss=cancel_on_loss,  # asyncio only
+    )

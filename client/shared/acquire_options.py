@@ -1,7 +1,7 @@
 """The arguments of `acquire`, validated and converted to wire units."""
 
 from dataclasses import replace
-from typing import Final, Generic, Self, TypeVar
+from typing import Any, Final, Generic, Self, TypeVar
 
 from ...core import limits
 from ...core.value import value
@@ -25,6 +25,15 @@ class NoName:
 
 NO_NAME: Final = NoName()
 """Lets a decorator validate its other arguments before a call supplies the name."""
+
+
+class _Omitted:
+    def __repr__(self) -> str:
+        return "..."
+
+
+OMITTED: Final[Any] = _Omitted()
+"""The default of an option that falls back to its object's. None would not do, because that turns the option off."""
 
 
 class AlreadyMarked(Exception):

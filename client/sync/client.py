@@ -179,13 +179,34 @@ class Client(LeaseClient):
         )
 
     def semaphore(
-        self, name: Name, limit: int | None = None, *, timeout: Duration | None = None, ttl: Duration | None = 30.0
+        self,
+        name: Name,
+        limit: int | None = None,
+        *,
+        timeout: Duration | None = None,
+        ttl: Duration | None = 30.0,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
     ) -> Semaphore:
         """Return a counting semaphore. See `lessor.recipes.Semaphore`.
 
         Prefer `lessor.semaphore`, which needs no client and describes the arguments.
         """
-        return Semaphore(self, name, limit, timeout=timeout, ttl=ttl)
+        return Semaphore(
+            self,
+            name,
+            limit,
+            timeout=timeout,
+            ttl=ttl,
+            data=data,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+        )
 
     def reentrant_lock(
         self,

@@ -29,7 +29,10 @@ def make_locks(api, client):
     default = api.default_client()
     options = {"timeout": 60, "data": b"data", "max_hold": "1h", "progress_timeout": "1h", "on_lost": on_lost}
     if api is lessor.aio:
-        cancelling = {"lock, cancel_on_loss": api.lock("x", cancel_on_loss=True)}
+        cancelling = {
+            "lock, cancel_on_loss": api.lock("x", cancel_on_loss=True),
+            "semaphore, cancel_on_loss": api.semaphore("x", 2, cancel_on_loss=True),
+        }
     else:
         cancelling = {}
     return cancelling | {
@@ -48,6 +51,7 @@ def make_locks(api, client):
         "cached_lock, client": client.cached_lock("x"),
         "semaphore": default.semaphore("x", 2),
         "semaphore, timeout": api.semaphore("x", 2, timeout=60),
+        "semaphore, options": api.semaphore("x", 2, **options),
         "rate_limit": _limit(api),
         "rate_limit, client": _limit(client),
         "rate_limit, combined": _limit(api) & _limit(api, ("x", "b")),

@@ -27,9 +27,10 @@ Client.resume                       G   ~    G    +   +    +    +    G    G    +
 Client.reentrant_lock               +   +    +    +   +    +    +    A    A    A    A    R
 @Client.reentrant_lock              +   +    +    +   +    +    +    A    A    A    A    R
 Client.cached_lock                  +   +    C    C   C    C    C    C    C    C    C    C
-semaphore                           +   +    U    U   U    U    U    U    U    U    U    U
-@semaphore                          +   +    U    U   U    U    U    U    U    U    U    U
-Client.semaphore                    +   +    U    U   U    U    U    U    U    U    U    U
+semaphore                           +   +    +    +   +    +    +    A    A    A    A    +
+@semaphore                          +   +    +    +   +    +    +    A    A    A    A    +
+Client.semaphore                    +   +    +    +   +    +    +    A    A    A    A    +
+@Client.semaphore                   +   +    +    +   +    +    +    A    A    A    A    +
 recipes.Semaphore.acquire           +   +    +    +   +    +    +    A    A    A    B    B
 recipes.Semaphore.try_acquire       +   ~    +    +   +    +    +    A    A    A    B    B
 recipes.Semaphore.try_acquire_free  +   ~    +    +   +    +    +    A    A    A    B    B
@@ -55,7 +56,6 @@ GAPS = {
     "R": "Blocks and `acquire` calls share the lease and can end in any order, so there is no one block to cancel.",
     "T": "A transaction reuses the leases that it already has, so a later call's option could not apply. Its fence "
     "row, not its lease, keeps others out until it ends.",
-    "U": "`with semaphore:` is short for `lock(units(...))`, which has the option.",
     "V": "It is called `value`.",
 }
 

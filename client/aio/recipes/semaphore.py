@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from types import TracebackType
+from collections.abc import Awaitable, Callable, Mapping
+from types import MappingProxyType, TracebackType
 from typing import Any, Literal, TypeVar, cast, overload
 
 from ....core.text import format_name
 from ....core.wire.resources import ALL_FREE
 from ...durations import Duration
-from ...errors import LockMisused
+from ...errors import BadRequest, LockMisused
 from ...normalization import normalize
 from ...resources import Name, units
 from ...runtime.with_statement import CallSite, WithStatement
-from ...shared.acquire_options import parse_acquire_options, parse_blocking
+from ...shared.acquire_options import OMITTED, AcquireOptions, parse_acquire_options, parse_blocking
 from ...shared.connection import to_deadline
 from ...shared.functions import warn_about_placeholders
 from ...shared.holds import Hold
@@ -31,7 +31,8 @@ class Semaphore(BaseLock):
     """A counting semaphore with `limit` units.
 
     If `limit` is given, the semaphore exists only while it has holders or waiters. Otherwise, it must already have been
-    created with `Client.create_semaphore`. `lessor.aio.semaphore` returns one, and describes the arguments.
+    created with `Client.create_semaphore`. `lessor.aio.semaphore` returns one, and describes the arguments. An option
+    that you pass to a method replaces the semaphore's own for that call, even if it is None.
 
     >>> async def example(client):
     ...     pool = client.semaphore("licenses", 3)
@@ -45,7 +46,10 @@ class Semaphore(BaseLock):
     True
     """
 
-    _unit_timeout: Duration | None = None  # for a semaphore that an earlier release has pickled
+    # For a semaphore that an earlier release has pickled:
+    _unit_timeout: Duration | None = None
+    _defaults: Mapping[str, Any] = MappingProxyType({})
+    _cancel_on_loss = False  # asyncio only
 
     def __init__(
         self,
@@ -55,13 +59,33 @@ class Semaphore(BaseLock):
         *,
         timeout: Duration | None = None,
         ttl: Duration | None = 30.0,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
+        cancel_on_loss: bool = False,  # asyncio only
     ) -> None:
         check_name_and_ttl(name, ttl)
         unit = units(name, 1, limit)
         super().__init__()
         self._client = client  # only earlier releases use it, when they load a pickle
         self._name, self._limit, self._unit_timeout, self._ttl = name, normalize(limit), timeout, ttl
-        self._unit_lock = client.lock(unit, ttl, timeout=timeout)
+        self._cancel_on_loss = cancel_on_loss  # asyncio only
+        self._defaults = {
+            "data": data,
+            "max_hold": max_hold,
+            "progress_timeout": progress_timeout,
+            "on_lost": on_lost,
+            "keeper": keeper,
+        }
+        self._unit_lock = client.lock(
+            unit,
+            ttl,
+            timeout=timeout,
+            cancel_on_loss=cancel_on_loss,  # asyncio only
+            **self._defaults,
+        )
 
     def __repr__(self) -> str:
         limit = "" if self._limit is None else f" limit={self._limit}"
@@ -119,11 +143,11 @@ class Semaphore(BaseLock):
         timeout: Duration | None = -1,
         *,
         blocking: bool = True,
-        data: bytes = b"",
-        max_hold: Duration | None = None,
-        progress_timeout: Duration | None = None,
-        on_lost: OnLost | None = None,
-        keeper: Literal["process"] | None = None,
+        data: bytes = OMITTED,
+        max_hold: Duration | None = OMITTED,
+        progress_timeout: Duration | None = OMITTED,
+        on_lost: OnLost | None = OMITTED,
+        keeper: Literal["process"] | None = OMITTED,
     ) -> Lease | Literal[False]:
         """Acquire `count` units, waiting in the queue if necessary. See `Client.acquire` for the exceptions.
 
@@ -148,17 +172,14 @@ class Semaphore(BaseLock):
                 )
                 or False
             )
-        resource = units(self._name, count, self._limit)
-        options = parse_acquire_options(
-            resource,
-            self._ttl,
+        options = self._parse_options(
+            count,
             timeout,
             data=data,
             max_hold=max_hold,
             progress_timeout=progress_timeout,
             on_lost=on_lost,
             keeper=keeper,
-            allow_async=True,
         )
         return await self._get_client()._acquire(options, on_acquired=self._track_lease)  # noqa: SLF001 - package-private
 
@@ -166,25 +187,16 @@ class Semaphore(BaseLock):
         self,
         count: int = 1,
         *,
-        data: bytes = b"",
-        max_hold: Duration | None = None,
-        progress_timeout: Duration | None = None,
-        on_lost: OnLost | None = None,
-        keeper: Literal["process"] | None = None,
+        data: bytes = OMITTED,
+        max_hold: Duration | None = OMITTED,
+        progress_timeout: Duration | None = OMITTED,
+        on_lost: OnLost | None = OMITTED,
+        keeper: Literal["process"] | None = OMITTED,
         timeout: Duration | None = None,
     ) -> Lease | None:
         """Acquire `count` units if they are available immediately. Otherwise return None."""
-        resource = units(self._name, count, self._limit)
-        options = parse_acquire_options(
-            resource,
-            self._ttl,
-            0,
-            data=data,
-            max_hold=max_hold,
-            progress_timeout=progress_timeout,
-            on_lost=on_lost,
-            keeper=keeper,
-            allow_async=True,
+        options = self._parse_options(
+            count, 0, data=data, max_hold=max_hold, progress_timeout=progress_timeout, on_lost=on_lost, keeper=keeper
         )
         return await self._get_client()._try_acquire(  # noqa: SLF001 - package-private
             options, on_acquired=self._track_lease, deadline_ms=to_deadline(timeout)
@@ -193,11 +205,11 @@ class Semaphore(BaseLock):
     async def try_acquire_free(
         self,
         *,
-        data: bytes = b"",
-        max_hold: Duration | None = None,
-        progress_timeout: Duration | None = None,
-        on_lost: OnLost | None = None,
-        keeper: Literal["process"] | None = None,
+        data: bytes = OMITTED,
+        max_hold: Duration | None = OMITTED,
+        progress_timeout: Duration | None = OMITTED,
+        on_lost: OnLost | None = OMITTED,
+        keeper: Literal["process"] | None = OMITTED,
         timeout: Duration | None = None,
     ) -> Lease | None:
         """Atomically acquire all free units. Return None if there are none, or if others are waiting for them.
@@ -218,6 +230,14 @@ class Semaphore(BaseLock):
             keeper=keeper,
             timeout=timeout,
         )
+
+    def _parse_options(self, count: int, timeout: Duration | None, **given: Any) -> AcquireOptions[Lease]:
+        """Validate the arguments of a call that has no block, and fill in the semaphore's own options."""
+        if self._cancel_on_loss:  # asyncio only
+            raise BadRequest("cancel_on_loss requires `async with`; otherwise there is no block to cancel")
+        options = {**self._defaults, **{name: value for name, value in given.items() if value is not OMITTED}}
+        resource = units(self._name, count, self._limit)
+        return parse_acquire_options(resource, self._ttl, timeout, allow_async=True, **options)
 
     def _get_client(self) -> LeaseClient:
         """Return the client of the blocks. In an earlier release's pickle, only they have the sender's settings."""

@@ -6,6 +6,7 @@ therefore overlap.
 
 import asyncio
 import inspect
+import pickle
 import pkgutil
 import re
 import threading
@@ -24,6 +25,7 @@ from lessor.transport.ports import ReservedPorts
 
 from ...support import databases
 from ...support.lock_options import GAPS, OPTIONS, ROWS
+from ...support.tiers import mostly_slow
 from ...support.waiting import until
 
 TRANSACTIONS = {
@@ -55,6 +57,10 @@ NOT_IN_THE_TABLE = {
     "recipes.Group recipes.Group.join recipes.Workers recipes.Workers.take spread Client.spread",
 }
 
+SEMAPHORE_METHODS = [row for row in ROWS if row.startswith("recipes.Semaphore.")]
+
+SEMAPHORE_DEFAULTS = ("data", "max_hold", "progress_timeout", "on_lost", "keeper")
+
 TAKEN = object()
 """The outcome of a call that did not get the lock."""
 
@@ -77,6 +83,9 @@ def resolve(module, name):
 class Api:
     """Makes the call of a row. `hold` runs a plain function under the lock, and returns its result or TAKEN."""
 
+    uses_defaults = False
+    """Whether the options go to the semaphore, instead of to its method."""
+
     def __init__(self, observer, client):
         self.observer, self.client = observer, client
 
@@ -91,9 +100,11 @@ class Api:
             return function(self.client, original.ticket(), **options)
         if row in ("semaphore", "@semaphore"):
             return function(name, 1, **options)
-        if row == "Client.semaphore":
+        if row in ("Client.semaphore", "@Client.semaphore"):
             return function(self.client, name, 1, **options)
         if row.startswith("recipes.Semaphore"):
+            if self.uses_defaults:
+                return function(self.client.semaphore(name, 1, **options))
             return function(self.client.semaphore(name, 1, ttl=options.pop("ttl")), **options)
         if row.startswith("recipes.Election"):
             return function(self.client.election(name, ttl=options.pop("ttl")), **options)
@@ -204,6 +215,13 @@ def connect(request, node, observer, loop):
         return Asyncio(observer, client, loop)
 
     return connect
+
+
+@pytest.fixture
+def keeper(monkeypatch):
+    """Mock the keeper, since a real one is an interpreter for each call. test_keeper.py shows what it does."""
+    monkeypatch.setattr("lessor.client.runtime.keeper.Keeper", mock := Mock(return_value=Mock(merge_deadline=int)))
+    return mock
 
 
 each_api = pytest.mark.parametrize("module", [lessor, lessor.aio], ids=["blocking", "asyncio"])
@@ -319,10 +337,8 @@ def list_rows(option, cell):
         if module is lessor.aio or option != "cancel_on_loss"
     ],
 )
-@pytest.mark.usefixtures("long_grace_periods")
+@pytest.mark.usefixtures("long_grace_periods", "keeper")
 def test_the_option_works_through_every_call_that_has_it(connect, monkeypatch, module, option):
-    # A real keeper is an interpreter for each call. test_keeper.py shows what it does.
-    monkeypatch.setattr("lessor.client.runtime.keeper.Keeper", Mock(return_value=Mock(merge_deadline=int)))
     api, release = connect(module), module.Lease.release
     api.releases = []
 
@@ -332,6 +348,46 @@ def test_the_option_works_through_every_call_that_has_it(connect, monkeypatch, m
 
     monkeypatch.setattr(module.Lease, "release", record_release)
     check_all(globals()[f"check_{option}"], api, list_rows(option, "+"))
+
+
+@each_api
+@pytest.mark.parametrize("option", mostly_slow(SEMAPHORE_DEFAULTS))
+@pytest.mark.usefixtures("long_grace_periods", "keeper")
+def test_a_semaphores_option_is_the_default_of_its_methods(connect, module, option):
+    api = connect(module)
+    api.uses_defaults = True
+    check_all(globals()[f"check_{option}"], api, SEMAPHORE_METHODS)
+
+
+@pytest.mark.parametrize("method", ["acquire", "try_acquire", "try_acquire_free"])
+def test_an_argument_replaces_only_that_default_of_a_semaphore_even_if_it_is_none(client, keeper, method):
+    acquire = getattr(client.semaphore("x", 1, data=b"default", keeper="process"), method)
+    with acquire(keeper=None):
+        assert (client.describe("x")[0].data, keeper.call_count) == (b"default", 0)
+    with acquire(data=b""):
+        assert (client.describe("x")[0].data, keeper.call_count) == (b"", 1)
+
+
+@pytest.mark.usefixtures("observer")
+def test_a_pickled_semaphore_keeps_its_defaults_also_without_blocking(client, monkeypatch):
+    monkeypatch.setattr(client_ref, "_received_settings", set())
+    with pickle.loads(pickle.dumps(lessor.semaphore("x", 1, data=b"default"))).acquire(blocking=False):
+        assert client.describe("x")[0].data == b"default"
+
+
+@pytest.mark.usefixtures("observer")
+def test_a_semaphore_with_cancel_on_loss_is_only_for_blocks():
+    seats = lessor.aio.semaphore("x", 1, cancel_on_loss=True)
+    for call in (seats.acquire, partial(seats.acquire, blocking=False), seats.try_acquire, seats.try_acquire_free):
+        with pytest.raises(BadRequest, match="cancel_on_loss requires `async with`"):
+            asyncio.run(call())
+
+
+@each_api
+@pytest.mark.parametrize("option", SEMAPHORE_DEFAULTS)
+def test_an_invalid_option_fails_where_the_semaphore_is_defined(module, option):
+    with pytest.raises(BadRequest, match=option):
+        module.semaphore("x", 1, **{option: object()})
 
 
 @pytest.mark.slow
@@ -461,7 +517,7 @@ def test_every_argument_has_a_column_and_every_gap_a_reason(module, rows):
             expected.add("progress_timeout")  # it is rejected when it is used
         actual = list_options(resolve(module, row))
         if (recipe := row.rpartition(".")[0]) in CONSTRUCTORS:
-            actual |= list_options(resolve(module, recipe))
+            actual |= list_options(resolve(module, recipe)) - {"cancel_on_loss"}  # it is only for the recipe's blocks
         assert actual == expected - ({"cancel_on_loss"} if module is lessor else set()), row
 
 
