@@ -18,10 +18,11 @@ from unittest.mock import Mock
 import pytest
 
 import lessor
-from lessor import AcquireTimeout, BadRequest, LeaseLost, LockMisused
+from lessor import AcquireTimeout, BadRequest, LeaseLost, LeaseState, LockMisused
 from lessor.client.shared import client_ref, settings
 from lessor.client.shared.task_leases import EnclosingLeases
 
+from ...support.missed_notices import miss_notices
 from ...support.tiers import mostly_slow
 from ...support.waiting import until
 
@@ -182,6 +183,34 @@ async def test_a_block_reports_that_its_lease_was_lost(api, kind):
 
     with pytest.raises(LeaseLost):
         await api.inside(api.module.try_lock("x") if kind == "try_lock" else KINDS[kind](api), lose)
+
+
+@each(mostly_slow(ACQUIRABLE))
+@scenario
+async def test_a_release_that_reveals_a_loss_reports_it_like_a_known_one(api, kind, monkeypatch):
+    miss_notices(monkeypatch)
+    lock, states = ACQUIRABLE[kind](api), []
+    acquired = await call(lock.acquire)
+    lease = lock.lease if kind in LOCKS else acquired
+    lease.on_change(lambda _, state: states.append(state))
+    lost = lease.lost
+    api.break_lease(lease)
+    assert await outcome(lock.release) is (LeaseLost if kind in LOCKS else False)
+    assert (lease.state, lease.loss, lost.is_set()) == (LeaseState.LOST, lessor.Loss.ENDED, True)
+    notifier = lease._record.on_change
+    await api.until(lambda: states and not notifier._dispatching)
+    assert states == [LeaseState.RELEASED]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["cached", "wait_for_release"])
+@scenario
+async def test_a_block_that_does_not_wait_for_its_release_only_logs_such_a_loss(api, kind, monkeypatch, caplog):
+    miss_notices(monkeypatch)
+    await api.inside(
+        KINDS[kind](api) if kind in KINDS else api.client.lock("x", wait_for_release=False), api.break_lease
+    )
+    await api.until(lambda: "was lost" in caplog.text)
 
 
 @each(mostly_slow([*KINDS, "try_lock"]))

@@ -20,11 +20,17 @@ import pytest
 
 import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, LockMisused, Loss, Unavailable
+from lessor.client.sansio import held_leases
+from lessor.client.sansio.losses import NOT_HELD
+from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared import client_ref, settings
+from lessor.client.ticket import Ticket
+from lessor.testing.admin import end_session
 from lessor.transport.ports import ReservedPorts
 
 from ...support import databases
 from ...support.lock_options import GAPS, OPTIONS, ROWS
+from ...support.missed_notices import miss_notices
 from ...support.tiers import mostly_slow
 from ...support.waiting import until
 
@@ -388,6 +394,86 @@ def test_a_semaphore_with_cancel_on_loss_is_only_for_blocks():
 def test_an_invalid_option_fails_where_the_semaphore_is_defined(module, option):
     with pytest.raises(BadRequest, match=option):
         module.semaphore("x", 1, **{option: object()})
+
+
+def list_waiting_rows():
+    """Return the calls that wait for the response to their release."""
+    return [row for row in ROWS if row not in (*TRANSACTIONS, "Client.cached_lock")]
+
+
+@each_api
+@pytest.mark.parametrize("ending", mostly_slow(["break", "release", "resume"]))
+def test_every_call_reports_a_loss_that_only_its_release_reveals(connect, monkeypatch, module, ending):
+    def end(row):
+        (held,) = api.observer.describe(row)
+        if ending == "resume":
+            ticket = Ticket(held.namespace, held.path, held.token, held.claim, 600_000, held.holder, detached=False)
+            taken.append(api.observer.resume(str(ticket)))
+        elif ending == "break":
+            api.observer.break_lease(held.token, "stuck")
+        else:
+            assert api.observer.release(held.token)
+
+    def check(api, row):
+        lost = []
+        with pytest.raises(LeaseLost):
+            api.hold(row, partial(end, row), on_lost=lost.append)
+        assert until(lambda: lost, "on_lost is called")[0].state is lessor.LeaseState.LOST
+
+    miss_notices(monkeypatch)
+    api, taken = connect(module), []
+    check_all(check, api, list_waiting_rows())
+
+
+@pytest.mark.slow
+@each_api
+def test_such_a_loss_stops_no_work(connect, monkeypatch, module):
+    def check(api, row):
+        options = {"cancel_on_loss": True} if module is lessor.aio and ROWS[row]["cancel_on_loss"] == "+" else {}
+        with pytest.raises(LeaseLost, match="was lost before"):
+            api.hold(row, lambda: api.observer.release(api.observer.describe(row)[0].token), on_lost="kill", **options)
+
+    miss_notices(monkeypatch)
+    monkeypatch.setattr("lessor.client.shared.notify.stop_this_process", stop := Mock())
+    check_all(check, connect(module), list_waiting_rows())
+    stop.assert_not_called()
+
+
+@pytest.mark.slow
+@each_api
+def test_no_call_reports_a_loss_if_its_own_release_may_have_caused_the_refusal(
+    node, connect, monkeypatch, caplog, module
+):
+    """The responses are lost, and the service discards its copies of them with the session."""
+
+    def work(row):
+        sessions.add(api.observer.describe(row)[0].session)
+        has_worked.wait(60)
+
+    def end_sessions():
+        until(lambda: all(view.session not in sessions for view in api.observer.leases()), "the releases have run")
+        for session in sessions:
+            assert end_session(node.endpoints, session, 60)
+        deaf.clear()
+
+    def receive(protocol, *arguments):
+        if protocol.session is None or protocol.session.number not in deaf:
+            original(protocol, *arguments)
+
+    def go_deaf():
+        deaf.update(sessions)
+        healings.append(pool.submit(end_sessions))
+
+    api, rows, original = connect(module), list_waiting_rows(), Protocol.receive
+    sessions, deaf, lost, healings = set(), set(), [], []
+    has_worked = threading.Barrier(len(rows), action=go_deaf)
+    monkeypatch.setattr(Protocol, "receive", receive)
+    monkeypatch.setattr(held_leases, "find_loss", find_loss := Mock(wraps=held_leases.find_loss))
+    with ThreadPoolExecutor(1) as pool:
+        check_all(lambda api, row: api.hold(row, partial(work, row), on_lost=lost.append), api, rows)
+    healings[0].result()
+    assert (find_loss.call_count, lost) == (len(rows), [])
+    assert NOT_HELD not in caplog.text
 
 
 @pytest.mark.slow
