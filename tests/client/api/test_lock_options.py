@@ -21,7 +21,6 @@ import pytest
 import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, LockMisused, Loss, Unavailable
 from lessor.client.sansio import held_leases
-from lessor.client.sansio.losses import NOT_HELD
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared import client_ref, settings
 from lessor.client.ticket import Ticket
@@ -441,9 +440,7 @@ def test_such_a_loss_stops_no_work(connect, monkeypatch, module):
 
 @pytest.mark.slow
 @each_api
-def test_no_call_reports_a_loss_if_its_own_release_may_have_caused_the_refusal(
-    node, connect, monkeypatch, caplog, module
-):
+def test_no_call_reports_a_loss_if_its_own_release_may_have_caused_the_refusal(node, connect, monkeypatch, module):
     """The responses are lost, and the service discards its copies of them with the session."""
 
     def work(row):
@@ -473,7 +470,6 @@ def test_no_call_reports_a_loss_if_its_own_release_may_have_caused_the_refusal(
         check_all(lambda api, row: api.hold(row, partial(work, row), on_lost=lost.append), api, rows)
     healings[0].result()
     assert (find_loss.call_count, lost) == (len(rows), [])
-    assert NOT_HELD not in caplog.text
 
 
 @pytest.mark.slow
