@@ -11,6 +11,7 @@ from lessor.core.effects import ClientConnection
 
 from .clock import MS, Clock
 from .deaths.directory import Presence
+from .releases import Releases
 from .slewing import SLEW_PPM
 
 if TYPE_CHECKING:
@@ -56,6 +57,7 @@ class SimClient:
         self.presence: Presence | None = None  # if it has a session directory
         self._turns = (0, 0)
         self.protocol = self._new_protocol()
+        self.releases = Releases(self)
         self.app = world.program(self)
 
     def _new_protocol(self) -> Protocol:
@@ -128,6 +130,7 @@ class SimClient:
         self.generation += 1
         self.links, self.frames, self.changes = {}, [], []
         self.protocol = self._new_protocol()
+        self.releases = Releases(self)
         if self.presence is not None:
             self.presence = Presence(self)
         self.app.restart()
@@ -203,6 +206,7 @@ class SimClient:
             self._schedule(max(self.clock.when_us(wake_at), world.now_us + 50))
 
     def _receive(self, source: str, frame: bytes, now: int) -> None:
+        self.releases.on_received(frame)
         try:
             self.protocol.receive(source, frame, now)
         except self.world.propagated_errors:
@@ -228,6 +232,7 @@ class SimClient:
         world, node = self.world, link.node
         if node is None:
             return False
+        self.releases.on_sent(packet.frame)
         if world.trace is not None:
             world.trace_client(self, packet)
         world.network.send(self.number, node.number, node.arrive_from_client, link.boot, link.connection, packet.frame)

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from ..client import SimClient
     from ..history import Op
     from ..node import Node
+    from ..releases import ReleaseHistory
     from ..world import World
 
 
@@ -84,6 +85,9 @@ class Checker:
 
     def call_ended(self, op: "Op") -> None:
         """An application's call has ended."""
+
+    def release_ended(self, client: "SimClient", release: "ReleaseHistory", outcome: Any) -> None:
+        """The release of a lease that was not known to be lost has ended."""
 
     def block_started(self, client: "SimClient", record: LeaseRecord, *, reused: bool) -> None:
         """An application has entered a cached lock, on a lease that an earlier block may have used."""
@@ -163,6 +167,7 @@ class Hooks:
     client_turn: list[Checker]
     call_started: list[Checker]
     call_ended: list[Checker]
+    release_ended: list[Checker]
     block_started: list[Checker]
     hostile: list[Checker]
     role_failed: list[Checker]

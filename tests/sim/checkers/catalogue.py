@@ -49,6 +49,7 @@ from .p7_departed_waiters import DepartedWaiters
 from .p7_fairness import Fairness
 from .p8_kept_alive import KeptAlive
 from .p8_loss_reported import LossReported
+from .p8_refused_releases import RefusedReleases
 from .p8_shared_renewals import SharedRenewals
 from .p9_definite import DefiniteOutcomes
 from .p10_bounds import ResourceBounds
@@ -110,6 +111,7 @@ ALL: tuple[type[Checker], ...] = (
     DepartedWaiters,
     CachedTenure,
     LossReported,
+    RefusedReleases,
     SharedRenewals,
     KeptAlive,
     DefiniteOutcomes,

@@ -62,7 +62,7 @@ class ExactlyOnce(Checker):
             if (event.kind == "released" or self.world.ledger.is_report(event)) and not (
                 event.claim in withdrawn
                 or self.world.ledger.backlog.was_closed(event.session)
-                or any(_releases(command, event) for command in commands)
+                or any(releases(command, event) for command in commands)
             ):
                 raise self.fail(f"token {event.token} was released although no command named it")
             if event.kind == "renewed" and not any(
@@ -112,7 +112,7 @@ def _renews(step: object, token: int) -> bool:
     return (isinstance(step, Renew) and step.token == token) or (isinstance(step, RenewMany) and token in step.tokens)
 
 
-def _releases(command: Command, event: object) -> bool:
+def releases(command: Command, event: object) -> bool:
     token, claim, session = getattr(event, "token", 0), getattr(event, "claim", 0), getattr(event, "session", 0)
     match command.operation:
         case Release(named) | Complete(named):

@@ -36,6 +36,8 @@ FULL_MODEL_SOMETIMES: Final = (
     "a lease broken",
     "a session ended by an operator",
     "a lease adopted",
+    "a release that revealed a lease broken",
+    "a release that revealed a lease taken over",
     "a lease held for as long as it may be",
     "an observer notified that its name is free",
     "an observer that saw the end",

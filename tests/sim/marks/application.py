@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any, Final
 from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseTerms
 from lessor.client.shared import stored_results
 from lessor.client.shared.periods import Period, find_period
-from lessor.client.states import LeaseState
 from lessor.core import limits
 from lessor.core.wire import causes, versions
 from lessor.core.wire.commands import (
@@ -191,7 +190,7 @@ class MarkApplication(Application):
 
     def _succeed(self, op: Op, lease: LeaseRecord) -> None:
         """Finish the work of a `once` lease. Its release comes later, so that a loss or a close can come first."""
-        if lease.state is LeaseState.RELEASED:
+        if lease.is_released:
             return  # the work has failed
         op.succeeded_us, lease.is_done = self.world.now_us, True
         protocol = self.client.protocol
