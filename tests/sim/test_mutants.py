@@ -47,6 +47,7 @@ LIKELY_SEEDS = {
     "early_mark_too_short": 20,
     "attach_keeps_verifier": 4,
     "adopt_keeps_verifier": 18,
+    "overdue_session_trusted": 34,
 }
 
 
