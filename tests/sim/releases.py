@@ -65,13 +65,16 @@ class Releases:
                 release.sessions[message.session], release.number = None, message.number
 
     def on_received(self, frame: bytes) -> None:
+        cluster = self._client.protocol._requests.tracker.cluster
         answered = []  # a notice that follows the response comes too late, even in the same packet
         for message in self._decode_if_pending(frame):
             if isinstance(message, Response):
                 answered.append(message.number)
-            is_gone = isinstance(message, Notice) and message.status.phase == ClaimPhase.GONE
-            if is_gone and (release := self._pending.get(message.status.token)) and release.number not in answered:
-                release.notices.append(message.status.cause)
+            # A notice from a cluster that the client has not identified could be about another grant with this token.
+            elif isinstance(message, Notice) and message.cluster in (0, cluster):
+                release = self._pending.get(message.status.token)
+                if release and message.status.phase == ClaimPhase.GONE and release.number not in answered:
+                    release.notices.append(message.status.cause)
 
     def _decode_if_pending(self, frame: bytes) -> list[Any]:
         try:
