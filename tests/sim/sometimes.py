@@ -60,11 +60,8 @@ SOMETIMES: Final = (
     "an outcome not known",
     "an acquire of which nothing is known",
     "a release that certainly did not happen",
-    "a release that revealed a lease released",
     "a release refused after an expiry",
-    "a release refused after an own request",
     "a release refused by a new cluster",
-    "a loss hidden by an ambiguous refusal",
     "a client notified that its node is no longer the leader",
     "a node stopped that had forgotten something",
     "a lease lost with its cluster",
@@ -122,7 +119,6 @@ ALL_STATES: Final = (*SOMETIMES, *FULL_MODEL_SOMETIMES, *MARK_SOMETIMES, *WAITIN
 RARE: Final = (
     "a cycle through a pool that is no deadlock",
     "a lease whose session an operator has ended",
-    "a release that revealed a lease ended with its session",
     "a pinned lease that outlived its session",
     "an overdue lease that ended with its pin",
     "an overdue pinned lease that changed hands",
@@ -130,6 +126,11 @@ RARE: Final = (
     "a mark restored from a backup",
     "a refusal repeated by a client",
     "an early call that waits",  # only with `scheduled`; `test_jobs` requires it
+    # `test_refusals` requires the rest
+    "a release that revealed a lease ended with its session",
+    "a release that revealed a lease released",
+    "a release refused after an own request",
+    "a loss hidden by an ambiguous refusal",
 )
 """Only a few of 2,000 worlds reach these, so they are not required. `lessor sim --json` still counts them."""
 
