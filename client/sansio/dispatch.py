@@ -96,6 +96,8 @@ class Dispatcher:
             on_done(Unavailable(conflict, indefinite=False))  # the token may be from either cluster
         elif lease is not None and isinstance(operation, Release):
             self._leases.release(lease, on_done=on_done, deadline_ms=deadline_ms, by_token=True)
+        elif isinstance(operation, Release) and self._leases.is_releasing(operation.token):
+            self._send_destructive(operation, [operation.token], "", on_done=on_done, deadline_ms=deadline_ms)
         elif lease is not None and isinstance(operation, Renew):
             self._leases.renew(lease, operation.ttl_ms, on_done=done, deadline_ms=deadline_ms)
         else:
@@ -130,6 +132,9 @@ class Dispatcher:
         def done(result: ResultOrError) -> None:
             no_effect = isinstance(result, Declined | NotHeld)
             no_effect = no_effect or (isinstance(result, LessorError) and not result.indefinite)
+            if no_effect:
+                for pending in overtaken:
+                    pending.rivals -= 1
             missing_token = _find_missing_token(operation, result)
             self._leases.resolve_doubt(leases, released=not no_effect, missing_token=missing_token, break_reason=reason)
             if not no_effect and not isinstance(result, Transacted | Released | Done):
@@ -138,7 +143,7 @@ class Dispatcher:
                         self._session.release_in_background(Release(lease.token))
             on_done(result)
 
-        leases = self._leases.mark_in_doubt(tokens)
+        leases, overtaken = self._leases.mark_in_doubt(tokens), self._leases.add_rival(tokens)
         self._session.call(operation, on_done=done, deadline_ms=deadline_ms)
 
 

@@ -129,3 +129,17 @@ def _overdue_session_trusted() -> Iterator[None]:
 def _new_cluster_reveals_loss() -> Iterator[None]:
     with mock.patch.object(HeldLeases, "on_cluster_replaced", return_value=None):
         yield
+
+
+@_mutant(
+    "a release that another request of its client has overtaken is a loss",
+    RefusedReleases,
+    40,
+    changes=BREAKS | {"wide": 0, "ticket_share": 0.3},
+)
+def _own_request_is_loss() -> Iterator[None]:
+    def wrap(original: Any) -> Any:
+        return lambda *arguments, **_: original(*arguments, has_rival=False)
+
+    with _replacing(held_leases, "find_loss", wrap):
+        yield
