@@ -36,12 +36,9 @@ class _DefaultClient(Client):
     def __repr__(self) -> str:
         return "<the default Client>"
 
-    def __reduce__(self) -> tuple[type[Client], tuple[()], dict[str, object]]:  # type: ignore[override]
-        """Send the reference, so that this client and the recipes that contain it follow the same rule as a lock."""
-        return _DefaultClient, (), {"_target": self._target}
-
-    def __copy__(self) -> Self:
-        return self
+    def __reduce__(self) -> tuple[Any, ...]:  # type: ignore[override]
+        """The default client itself names nothing, so it becomes the receiver's. A recipe's sends its settings."""
+        return (default_client, ()) if self is _DEFAULT_CLIENT else (_DefaultClient, (), {"_target": self._target})
 
     def __deepcopy__(self, _memo: object) -> Self:
         """Stay in this process, where a copy of a recipe must go on following the settings."""
@@ -63,6 +60,9 @@ class _DefaultClient(Client):
 
     def _ref(self) -> ClientRef[LeaseClient]:
         return self._target
+
+    def _for_pickle(self) -> Self:
+        return type(self)() if self is _DEFAULT_CLIENT else self
 
 
 def _get_or_preview_client(target: ClientRef[LeaseClient]) -> LeaseClient:
@@ -108,8 +108,8 @@ def default_client() -> Client:
     It can be created at import time, since each call follows the settings at that moment, and raises BadRequest if they
     have no endpoints. The connection is shared, and `close` leaves it open.
 
-    It can be pickled, and so can most recipes that it creates. As with a lock, the sender's namespace and settings
-    apply unless the receiver has configured its own.
+    Most recipes that it creates can be pickled. As with a lock, the sender's namespace and settings apply unless the
+    receiver has called `configure`. If you pickle the client itself, the receiver gets its own default client.
     """
     return _DEFAULT_CLIENT
 

@@ -16,6 +16,7 @@ import lessor
 from lessor.core import limits
 from lessor.testing import Cluster
 
+from ..support.missed_notices import miss_notices
 from ..support.names import UNICODE_NAME
 from ..support.sockets import free_port
 from ..support.waiting import until
@@ -213,6 +214,15 @@ def test_breaking_a_lock_closes_its_connection_with_the_reason(web: WebClient, s
         operator.break_lease(receive(client)["token"], "host h7 is gone")
         response = client.recv(timeout=60)
         assert response == "communication error: the lock was lost: an operator broke it: host h7 is gone"
+
+
+def test_a_release_that_reveals_a_loss_is_not_confirmed(web: WebClient, service: str, monkeypatch) -> None:
+    miss_notices(monkeypatch)
+    with web.websocket(LONG_TIMEOUT) as client, lessor.connect(service) as operator:
+        send_action(client, "lock", ("write", ["x"]))
+        operator.break_lease(receive(client)["token"], "host h7 is gone")
+        send_action(client, "release")
+        assert client.recv(timeout=60).startswith("communication error: the lock was lost: ")
 
 
 @pytest.mark.parametrize(

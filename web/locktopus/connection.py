@@ -148,6 +148,7 @@ class LocktopusConnection:
         self._lease = self._transition = None
         assert transition is not None, "parse_request rejects a release in the ready state"
         _cancel_quietly(transition)
+        was_reported = lease is not None
         if lease is None:  # still enqueued, unless the grant raced with the cancellation
             result: Any = (await asyncio.gather(transition, return_exceptions=True))[0]
             lease = result if isinstance(result, Lease) else None
@@ -158,6 +159,8 @@ class LocktopusConnection:
                 await lease.release()
             except LessorError as error:  # the lessor client keeps retrying; until then the lock may appear held
                 log.warning("the release of lock %d has not been confirmed yet: %s", self._lock_id, error)
+            if was_reported and lease._conclude_release("it was released", None):  # noqa: SLF001 - package-private
+                raise _lease_lost_error(lease)
         self._log_state(READY)
         await self._respond(RELEASE, READY)
 

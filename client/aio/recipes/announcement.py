@@ -20,11 +20,12 @@ from ...shared.notify import make_subscriber
 from ...states import LeaseState, format_loss
 from ..lease import Lease
 from ..lease_client import LeaseClient
+from .base import Recipe
 
 log = logging.getLogger("lessor.client.party")
 
 
-class Announcement:
+class Announcement(Recipe):
     """Keeps a member in its party for as long as an `async with` block runs. `Party.announce` creates it.
 
     A loss does not raise, and does not interrupt the block. A forked child never joins, and leaving the block there has

@@ -21,10 +21,11 @@ from ...shared.recipes import (
 )
 from ..lease import Lease
 from ..lease_client import LeaseClient
+from .base import Recipe
 from .watching import wake_only_for
 
 
-class Barrier:
+class Barrier(Recipe):
     """A reusable barrier that blocks each party until all have arrived. All parties must pass the same `parties`.
 
     A party that dies while waiting counts as present until its lease expires. Once all parties have left, no state

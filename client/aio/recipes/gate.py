@@ -10,10 +10,11 @@ from ...errors import NoSuchSemaphore, SemaphoreExists
 from ...resources import Name
 from ...shared.recipes import Deadline, check_name_and_ttl, may_open_gate, subpath
 from ..lease_client import LeaseClient
+from .base import Recipe
 from .watching import wake_only_for
 
 
-class Gate:
+class Gate(Recipe):
     """Blocks all waiters from the time one process shuts it until any process opens it.
 
     A gate is initially open. It is not tied to a lease, so it keeps its state when processes exit.

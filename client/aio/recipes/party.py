@@ -9,10 +9,11 @@ from ...shared.recipes import Member, check_name_and_ttl, list_members, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .announcement import Announcement
+from .base import Recipe
 from .observation import Observation
 
 
-class Party:
+class Party(Recipe):
     """Tracks which members are currently present.
 
     >>> async def example(client):

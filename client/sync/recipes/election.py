@@ -13,6 +13,7 @@ from ...resources import Name
 from ...shared.recipes import Leader, check_name_and_ttl, find_leader, list_candidates, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
+from .base import Recipe
 from .observation import Observation
 from .stable_leadership import StableLeadership
 
@@ -72,7 +73,7 @@ class Leadership:
         self.lease.__exit__(exc_type, error, traceback)
 
 
-class Election:
+class Election(Recipe):
     """An election among all clients that use the same name.
 
     The first candidate in the queue is the leader until it resigns, dies or loses its lease.

@@ -23,10 +23,11 @@ from ...shared.recipes import (
 from ...shared.waiting import Wait
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
+from .base import Recipe
 from .observation import Observation
 
 
-class Group:
+class Group(Recipe):
     """A group of uniquely named members. It exists from `create` until `delete`, even while it is empty.
 
     If you only need to know who is present, use a `Party`.

@@ -208,8 +208,9 @@ async def test_a_release_that_reveals_a_loss_reports_it_like_a_known_one(api, ki
 async def test_a_block_that_does_not_wait_for_its_release_only_logs_such_a_loss(api, kind, monkeypatch, caplog):
     miss_notices(monkeypatch)
     lock = KINDS[kind](api) if kind in KINDS else api.client.lock("x", wait_for_release=False)
-    token = await api.inside(lock, lambda lease: api.break_lease(lease) or lease.token)
-    await api.until(lambda: f"(token {token}) was lost" in caplog.text)
+    lease = await api.inside(lock, lambda lease: api.break_lease(lease) or lease)
+    await api.until(lease.lost.is_set)
+    await api.until(lambda: f"(token {lease.token}) was lost" in caplog.text)
 
 
 @each(mostly_slow([*KINDS, "try_lock"]))

@@ -145,15 +145,11 @@ def test_every_use_of_a_pickle_is_in_the_senders_namespace(processes, api, kind,
 
 @pytest.mark.parametrize("api", APIS)
 @pytest.mark.parametrize("source", mostly_slow(["configure", "url", "variable"]))
-def test_the_default_client_takes_the_namespace_to_all_that_it_does_and_creates(processes, api, source):
+def test_a_recipe_keeps_its_namespace_if_a_worker_passes_it_on(processes, api, source):
     async def main():
         processes.become_sender(source)
-        client = processes.send(processes.send(APIS[api].default_client()))  # a worker may pass it on
-        assert client.namespace == processes.namespace != APIS[api].default_client().namespace
-        client_ref._pool.clear()
-        await enter(await finish(client.acquire("x")))
-        await enter(client.lock("x"))
-        await enter(await finish(client.election("x").campaign()))
+        election = processes.send(processes.send(APIS[api].default_client().election("x")))
+        await enter(await finish(election.campaign()))
         assert list_used_namespaces() == {processes.namespace}
 
     asyncio.run(main())
@@ -161,16 +157,25 @@ def test_the_default_client_takes_the_namespace_to_all_that_it_does_and_creates(
 
 def test_a_workers_own_settings_take_precedence(processes):
     processes.become_sender()
-    client, seats = processes.send((lessor.default_client(), lessor.semaphore("x", 1)))
+    election, seats = processes.send((lessor.default_client().election("y"), lessor.semaphore("x", 1)))
     lessor.configure(namespace=f"{processes.namespace}-own")
-    with seats.acquire() as lease:
-        assert client.namespace == lease.namespace == f"{processes.namespace}-own"
+    with seats.acquire() as lease, election.campaign() as leadership:
+        assert leadership.lease.namespace == lease.namespace == f"{processes.namespace}-own"
 
 
 @pytest.mark.parametrize("api", APIS)
-def test_a_copy_of_the_default_client_is_the_default_client(api):
+def test_a_copy_of_the_default_client_is_the_default_client(processes, api):
+    processes.become_sender()
     client = APIS[api].default_client()
-    assert copy.copy(client) is copy.deepcopy(client) is client
+    assert copy.copy(client) is copy.deepcopy(client) is processes.send(client) is client
+
+
+def test_a_copy_of_a_recipe_follows_the_settings(processes):
+    processes.become_sender("variable")
+    election = copy.deepcopy(lessor.default_client().election("x"))
+    processes.become_worker()
+    with election.campaign() as leadership:
+        assert leadership.lease.namespace == f"{processes.namespace}-worker"
 
 
 @pytest.mark.parametrize("source", ["configure", "url", "variable"])
