@@ -45,6 +45,7 @@ class AcquireTimeout(LessorError, TimeoutError):
 
     retry_after: float | None = None  # pickles from earlier releases lack it
     _is_caused_by_nesting = False  # whether a parent or a child of the requested path is known to be the blocker
+    _is_caused_by_restore: bool | None = None  # only a denial says so
 
     def __init__(self, text: str, *, indefinite: bool = False, retry_after: float | None = None) -> None:
         super().__init__(text)
@@ -52,10 +53,12 @@ class AcquireTimeout(LessorError, TimeoutError):
         self.indefinite = indefinite
 
 
-def make_acquire_timeout(text: str, *, is_nested: bool, indefinite: bool = False) -> AcquireTimeout:
-    """Return an error that records whether a parent or a child blocked the claim. That is not part of its API."""
+def make_acquire_timeout(
+    text: str, *, is_nested: bool, is_restore: bool | None = None, indefinite: bool = False
+) -> AcquireTimeout:
+    """Return an error that records whether a relative or a restore blocked the claim. That is not part of its API."""
     error = AcquireTimeout(text, indefinite=indefinite)
-    error._is_caused_by_nesting = is_nested  # noqa: SLF001 - module-private
+    error._is_caused_by_nesting, error._is_caused_by_restore = is_nested, is_restore  # noqa: SLF001 - module-private
     return error
 
 

@@ -17,17 +17,20 @@ from ..clock import now_ms
 from ..errors import BadRequest, ClientClosed, LessorError, Unavailable
 from ..runtime.process import check_fork, retain_for_parent
 from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer, retire_when_collected
+from ..runtime.task_ids import list_caller_ids
 from ..sansio.calls import run_all
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
 from ..shared.callbacks import Callbacks, call_safely
 from ..shared.client_ref import drop_clients_of
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
+from ..shared.open_blocks import warn_about_open_blocks
 from ..shared.waiting import Wait
 from ..warnings import is_first_warning
 from .engine import LoopEngine
 from .loop import call_at_loop_end, call_soon, check_not_trio, is_current_loop, running_loop
 from .stopped_loop import StoppedLoopCheck
+from .task_id import list_cancelled_ids
 
 log = logging.getLogger("lessor.client.shared.notify")
 
@@ -217,12 +220,16 @@ class AsyncConnection(BaseConnection):
         The handlers of `spread` are stopped first, however long that takes. Once started, the shutdown continues even
         if the calling task is cancelled.
         """
+        await self._close(list_caller_ids())
+
+    async def _close(self, closer_ids: list[int]) -> None:
         if self.stop_spreads():
-            task = asyncio.create_task(self._close_after_spreads(), name="lessor-close")
+            task = asyncio.create_task(self._close_after_spreads(closer_ids), name="lessor-close")
             self._deferred_closes.append(task)
             await asyncio.shield(task)
             return
         self._closed = True
+        warn_about_open_blocks(self.protocol, {*closer_ids, *list_cancelled_ids()})
         engine = self._engine
         if engine is None:
             return
@@ -243,10 +250,10 @@ class AsyncConnection(BaseConnection):
             if pending:
                 break
 
-    async def _close_after_spreads(self) -> None:
+    async def _close_after_spreads(self, closer_ids: list[int]) -> None:
         while self.spreads:  # noqa: ASYNC110 - they may run in another event loop
             await asyncio.sleep(DRAIN_INTERVAL_S)
-        await self.close()
+        await self._close(closer_ids)
 
     async def _close_from_other_loop(self, engine: LoopEngine) -> None:
         """Close the client from a different event loop. The original loop may no longer be running."""

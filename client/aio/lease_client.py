@@ -794,6 +794,8 @@ class LeaseClient(AdminClient):
         the client too, within one second, also in `multiprocessing` and Celery workers. Exit handlers that were
         registered after `import lessor` can still use their leases.
 
+        If another caller is still inside a lock's block, that block continues unlocked, and this call logs a warning.
+
         Before that, it stops the handlers of `spread`, and waits for them for as long as they take. A handler that
         calls `close` would wait for itself, and so gets LockMisused.
 

@@ -25,6 +25,11 @@ def current_task() -> object:
         return None
 
 
+def list_cancelled_ids() -> list[int]:
+    """Return the IDs of this event loop's tasks that have been told to stop, but have yet to end."""
+    return [asyncio_task_ids[task] for task in asyncio.all_tasks() if task.cancelling() and task in asyncio_task_ids]
+
+
 def client_scope() -> asyncio.AbstractEventLoop:
     """Return what the tasks that can share a client have in common: their event loop."""
     return running_loop()

@@ -92,10 +92,7 @@ def describe_blockers(result: Blockers, claim: ClaimRequest, endpoints: Sequence
         for tombstone in blocker.tombstones:
             if tombstone.cause == causes.RESTORED:
                 path = blocker.path or claim.resources[0].path
-                show = format_command("show", path, namespace=claim.namespace, endpoints=",".join(endpoints))
-                return WaitCause(
-                    f"after a restore, leases of the old cluster may still be held; see `{show}`", is_block=True
-                )
+                return WaitCause(explain_restore(claim.namespace, path, ",".join(endpoints)), is_block=True)
             return WaitCause(f"a lock delay blocks {name} since the lease of {tombstone.holder!r} ended", is_block=True)
         if blocker is result.blockers[0] and (relative := describe_relative(blocker.claims, claim.resources)):
             rule = f"; {NESTING_RULE}"
@@ -118,6 +115,11 @@ def describe_blockers(result: Blockers, claim: ClaimRequest, endpoints: Sequence
             if other.pool_count > 1 and not (kept or other.passed_over):
                 kept = f"{name} is kept for {other.holder!r}, which needs {other.pool_count} names at once, and "
     return WaitCause(QUEUED if result.blockers else "")
+
+
+def explain_restore(namespace: str, path: tuple[str, ...], endpoints: str) -> str:
+    show = format_command("show", path, namespace=namespace, endpoints=endpoints)
+    return f"after a restore, leases of the old cluster may still be held; see `{show}`"
 
 
 def describe_relative(claims: Sequence[ClaimInfo], wanted: Sequence[Resource]) -> str:

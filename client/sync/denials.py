@@ -3,9 +3,10 @@
 
 from collections.abc import Sequence
 
-from ...core.wire.commands import Claim, ClaimAny, Describe, Validate
+from ...core.wire import causes
+from ...core.wire.commands import Claim, ClaimAny, Describe, ListTombstones, Operation, Validate
 from ...core.wire.resources import Resource
-from ...core.wire.results import ClaimPage, Denied, Valid
+from ...core.wire.results import ClaimPage, Denied, RecordPage, Result, TombstoneInfo, Valid
 from ..clock import now_ms
 from ..errors import AcquireTimeout, LessorError, make_acquire_timeout
 from ..resources import format_pool, format_resources
@@ -37,7 +38,17 @@ def explain_denial(client: AdminClient, claim: Claim | ClaimAny, denial: Denied)
     is_nested = bool(relative) or is_below
     reason = f"{relative or denial.reason}; {NESTING_RULE}" if is_nested else denial.reason
     text = f"{format_resources(claim.resources)} is not free{reason and f': {reason}'}"
-    return make_acquire_timeout(text, is_nested=is_nested)
+    is_restore = causes.RESTORED in [tombstone.cause for tombstone in denial.tombstones]
+    return make_acquire_timeout(text, is_nested=is_nested, is_restore=is_restore)
+
+
+def is_caused_by_restore(client: AdminClient, error: AcquireTimeout, path: tuple[str, ...]) -> bool:
+    """Return whether a restore has kept a path from being granted. After a wait, that takes a request."""
+    if (known := error._is_caused_by_restore) is not None:  # noqa: SLF001 - package-private
+        return known
+    result = _look_up(client, ListTombstones(client.namespace, path, 0))
+    records = result.records if isinstance(result, RecordPage) else ()
+    return causes.RESTORED in [record.tombstone.cause for record in records if isinstance(record, TombstoneInfo)]
 
 
 def look_up_relative(client: AdminClient, wanted: Sequence[Resource], path: tuple[str, ...], token: int = 0) -> str:
@@ -45,13 +56,16 @@ def look_up_relative(client: AdminClient, wanted: Sequence[Resource], path: tupl
 
     Given a fencing token, only that lease is checked. Otherwise, the claims that overlap `path` are.
     """
-    query = Validate(token) if token else Describe(client.namespace, path)
-    try:
-        timeout_ms = min(LOOKUP_TIMEOUT_MS, client._connection.request_timeout_ms)  # noqa: SLF001 - package-private
-        result = client._execute(query, now_ms() + timeout_ms)  # noqa: SLF001 - package-private
-    except LessorError:  # the denial stands, even if the service is down or the access key may not see the blocker
-        return ""
+    result = _look_up(client, Validate(token) if token else Describe(client.namespace, path))
     if isinstance(result, Valid):
         return describe_relative([result.claim], wanted)
     on_path = [resource for resource in wanted if resource.path == path]
     return describe_relative(result.claims, on_path) if isinstance(result, ClaimPage) else ""
+
+
+def _look_up(client: AdminClient, query: Operation) -> Result | None:
+    try:
+        timeout_ms = min(LOOKUP_TIMEOUT_MS, client._connection.request_timeout_ms)  # noqa: SLF001 - package-private
+        return client._execute(query, now_ms() + timeout_ms)  # noqa: SLF001 - package-private
+    except LessorError:  # the denial stands, even if the service is down or the access key may not see the blocker
+        return None

@@ -1,5 +1,6 @@
 """Whatever blocks a name appears in `show`, `lock`, `break` and `doctor`, with a command that frees it."""
 
+import asyncio
 import re
 import shlex
 import time
@@ -20,6 +21,7 @@ from lessor.client.sync.recipes.markers import Start, make_marker_data, mark_sta
 from lessor.core.wire import versions
 
 from ..support.nodes import running_node
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import CliResult, Run
 
@@ -232,3 +234,23 @@ def test_a_restore_does_not_extend_min_hold(cli: Run, restore: Restore, endpoint
     assert "holds off" not in cli("show", "job").err
     with lessor.connect(endpoint) as new:
         assert [start_job(new, 3600) for _ in range(2)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    "options",
+    mostly_slow([{"every": "1d"}, {}, {"min_hold": "1h"}, {"timeout": 0.05}, {"every": "1d", "timeout": 0.05}]),
+)
+@pytest.mark.parametrize("api", mostly_slow([lessor, lessor.aio]))
+def test_singleton_warns_of_a_run_that_a_restore_has_skipped(restore: Restore, endpoint: str, caplog, api, options):
+    async def run_job():
+        async with api.connect(endpoint) as client:
+            return await client.singleton("report", **options)(lambda: asyncio.sleep(0))()
+
+    restore("--longest-lease", "1h")
+    if api is lessor:
+        with lessor.connect(endpoint) as client:
+            assert client.singleton("report", **options)(lambda: "ran")() is lessor.SKIPPED
+    else:
+        assert asyncio.run(run_job()) is lessor.SKIPPED
+    (record,) = [record for record in caplog.records if "skipped the job" in record.message]
+    assert (record.levelname, "'report': after a restore" in record.message) == ("WARNING", True)

@@ -193,7 +193,8 @@ class CachedLock(BaseLock):
             lost, _ = lease._prepare_release("the `with` block ended")  # noqa: SLF001 - package-private
             if (before_release := lease._before_release) is not None:  # noqa: SLF001 - the next block may start now
                 before_release()
-            lease._raw_record.acquirer = None  # noqa: SLF001 - no thread works under it until the next block
+            record = lease._raw_record  # noqa: SLF001 - package-private
+            record.acquirer = record.block_task_id = None  # nothing works under it until the next block
             block.leave(failed=error is not None)
         except BaseException as failure:  # a signal handler may have raised before the next turn was woken
             if statement.entry is not None or not isinstance(failure, LockMisused):

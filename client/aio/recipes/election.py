@@ -12,6 +12,7 @@ from ...resources import Name
 from ...shared.recipes import Leader, check_name_and_ttl, find_leader, list_candidates, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
+from ..task_id import current_task_id
 from .base import Recipe
 from .observation import Observation
 from .stable_leadership import StableLeadership
@@ -59,6 +60,7 @@ class Leadership:
         return await self.lease.release(timeout=timeout)
 
     async def __aenter__(self) -> Self:
+        self.lease._raw_record.block_task_id = current_task_id()  # noqa: SLF001 - package-private
         return self
 
     async def __aexit__(

@@ -5,9 +5,11 @@ from __future__ import annotations
 import time
 
 from ....core.text import format_name
+from ....core.wire.events import Event
 from ...durations import Duration
 from ...errors import NoSuchSemaphore, SemaphoreExists
 from ...resources import Name
+from ...sansio.watch import Missed
 from ...shared.recipes import Deadline, check_name_and_ttl, may_open_gate, subpath
 from ..lease_client import LeaseClient
 from .base import Recipe
@@ -58,14 +60,18 @@ class Gate(Recipe):
         return (await self._client.about(self._marker, timeout=timeout)).created
 
     async def wait(self, timeout: Duration | None = None) -> bool:
-        """Wait until the gate is open. Return False on timeout."""
+        """Wait until the gate is open, or has been opened and shut again during the wait. Return False on timeout."""
         deadline = Deadline(time.monotonic, timeout)
         since = await self._client.revision()
         if not await self.is_shut():
             return True
         async with wake_only_for(self._client.watch(self._marker, since=since), is_wanted=may_open_gate) as watch:
+            was_reset = False  # another cluster's events may be older than this wait
             while not deadline.expired:
                 event = await watch.next(timeout=deadline.remaining())
+                was_reset = was_reset or (isinstance(event, Missed) and event.reset)
+                if isinstance(event, Event) and event.kind == "semaphore_deleted" and not was_reset:
+                    return True
                 if (deadline.remaining() == 0 or may_open_gate(event)) and not await self.is_shut():
                     return True
         return False

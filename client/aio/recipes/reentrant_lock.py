@@ -145,6 +145,8 @@ class ReentrantLock(BaseLock):
             hold = self._find_for_exit(statement)
             if self._leave(hold):
                 await hold.lease.__aexit__(exc_type, error, traceback)
+            elif not self._holds.find_own(hold.task_id, lambda other: other.scoped):  # only an `acquire` remains
+                hold.lease._raw_record.block_task_id = None  # noqa: SLF001 - package-private
         except BaseException as failure:  # a signal handler may have raised before the release was sent
             if statement.entry is not None or not isinstance(failure, LockMisused):
                 self._abandon(self._find_for_exit(statement))

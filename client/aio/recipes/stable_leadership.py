@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import Protocol, Self
 
-from ...errors import ServiceBusy, Unavailable
+from ...errors import LessorError, ServiceBusy, Unavailable
 from ...shared.recipes import Leader, LeadershipChanged, is_same_leader, leader_changed_error, leader_unknown_error
 from .monitor import Event, Monitor, make_event
 from .observation import Observation
@@ -66,7 +67,7 @@ class StableLeadership:
     async def __aexit__(
         self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Stop watching.
+        """Stop watching, and ask the service for the leader once more. In an outage, wait no longer than a release.
 
         Raises:
             LeadershipChanged: the leader changed during the block. An exception from the block takes precedence.
@@ -79,7 +80,16 @@ class StableLeadership:
         if monitor is not None and monitor.absorb_cancellation(error):  # asyncio only
             raise self._change or leader_changed_error(self.leader) from error
         if error is None:
+            if self._change is None and self._observation is not None:
+                await self._confirm(self._observation)
             self.check()
+
+    async def _confirm(self, observation: Observation[Leader | None]) -> None:
+        """The watcher learns of a change only after a delay, and not at all while this process is paused."""
+        with suppress(LessorError):  # without a response, no change is known
+            if not is_same_leader(await observation._fetch(), self.leader):  # noqa: SLF001 - package-private
+                self._change = leader_changed_error(self.leader)
+                self.changed.set()
 
     async def _detect_change(self, observation: Observation[Leader | None]) -> None:
         while observation is self._observation:

@@ -13,6 +13,7 @@ from ...resources import Name
 from ...shared.recipes import Leader, check_name_and_ttl, find_leader, list_candidates, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
+from ..task_id import current_task_id
 from .base import Recipe
 from .observation import Observation
 from .stable_leadership import StableLeadership
@@ -60,6 +61,7 @@ class Leadership:
         return self.lease.release(timeout=timeout)
 
     def __enter__(self) -> Self:
+        self.lease._raw_record.block_task_id = current_task_id()  # noqa: SLF001 - package-private
         return self
 
     def __exit__(

@@ -21,7 +21,7 @@ from ....core.wire.validation import check_path
 from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, BadRequest, LeaseLost, LessorError, LockMisused, is_caused_by_nesting
 from ...resources import Name
-from ...sansio.causes import NESTING_RULE
+from ...sansio.causes import NESTING_RULE, explain_restore
 from ...shared.acquire_options import NO_NAME, parse_acquire_options
 from ...shared.client_ref import ClientRef
 from ...shared.functions import ensure_finished, prepare_decorator
@@ -30,7 +30,7 @@ from ...shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, Period, find_period
 from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
 from ...shared.settings import find_endpoints, resolve
 from ...shared.unused_marks import UnusedMarks
-from ..denials import look_up_relative
+from ..denials import is_caused_by_restore, look_up_relative
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .markers import Start, check_min_hold, choose_period, mark_start, read_wall_ms, wait_for_marker
@@ -125,6 +125,7 @@ def singleton(
 
     A skipped call logs who holds the job and since when, at INFO. That takes one more request, if INFO is enabled for
     the logger `lessor.client.lock`. The first skip that is caused by a parent or a child of the name logs a warning.
+    So does every skip while a restore blocks the name, since no host runs the job then.
 
     `lessor.recipes.singleton` is the same function.
     """
@@ -292,7 +293,11 @@ class _Job:
         return RecordedCall(client, lease, self.overdue_after_ms)
 
     def _skip_blocked(self, client: LeaseClient, path: tuple[str, ...], error: AcquireTimeout) -> Skipped:
-        """Skip a call that did not get the lock. If a parent or a child is the cause, no host is running the job."""
+        """Skip a call that did not get the lock. If a restore or a relative is the cause, no host runs the job."""
+        if is_caused_by_restore(client, error, path):
+            endpoints = ",".join(client._config.endpoints)  # noqa: SLF001 - package-private
+            log.warning("skipped the job %s: %s", format_name(path), explain_restore(client.namespace, path, endpoints))
+            return SKIPPED
         cause, is_nested = str(error), is_caused_by_nesting(error)
         # The error may lack the cause after a short wait, or if many jobs were skipped at the same moment.
         needs_lookup = not is_nested and (self.timeout or (self.every is not None and path[1:]))

@@ -4,11 +4,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import Protocol, Self
 
-from ...errors import ServiceBusy, Unavailable
+from ...errors import LessorError, ServiceBusy, Unavailable
 from ...shared.recipes import Leader, LeadershipChanged, is_same_leader, leader_changed_error, leader_unknown_error
 from .monitor import Event, Monitor, make_event
 from .observation import Observation
@@ -64,7 +65,7 @@ class StableLeadership:
     def __exit__(
         self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Stop watching.
+        """Stop watching, and ask the service for the leader once more. In an outage, wait no longer than a release.
 
         Raises:
             LeadershipChanged: the leader changed during the block. An exception from the block takes precedence.
@@ -72,7 +73,16 @@ class StableLeadership:
         if self._observation is not None:
             self._observation.close()
         if error is None:
+            if self._change is None and self._observation is not None:
+                self._confirm(self._observation)
             self.check()
+
+    def _confirm(self, observation: Observation[Leader | None]) -> None:
+        """The watcher learns of a change only after a delay, and not at all while this process is paused."""
+        with suppress(LessorError):  # without a response, no change is known
+            if not is_same_leader(observation._fetch(), self.leader):  # noqa: SLF001 - package-private
+                self._change = leader_changed_error(self.leader)
+                self.changed.set()
 
     def _detect_change(self, observation: Observation[Leader | None]) -> None:
         while observation is self._observation:

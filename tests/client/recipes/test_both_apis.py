@@ -135,6 +135,43 @@ async def test_workers_find_a_free_task_whose_event_they_missed(api, monkeypatch
 # --- gates and groups ----------------------------------------------------------------------------------------------
 
 
+def after_first_check(api, monkeypatch, gate, action):
+    """Act when a waiter has found the gate shut, so that it cannot see the state in between."""
+    pending = [action]
+
+    def is_shut():
+        while pending:
+            pending.pop()()
+        return True
+
+    monkeypatch.setattr(gate, "is_shut", returning(api, is_shut))
+
+
+@scenario
+async def test_an_opening_lets_only_the_current_waiters_through(api, monkeypatch):
+    def open_and_shut():
+        assert (other.open(), other.shut()) == (True, True)
+
+    gate, other = api.client.gate("g"), api.observer.gate("g")
+    other.shut()
+    open_and_shut()
+    assert not await call(gate.wait, 0.05)
+    after_first_check(api, monkeypatch, gate, open_and_shut)
+    assert await call(gate.wait, 60)
+
+
+@scenario
+async def test_an_opening_in_the_history_of_another_cluster_does_not_count(api, monkeypatch):
+    gate, other = api.client.gate("g"), api.observer.gate("g")
+    with api.observer.watch(gate._marker) as watch:
+        assert (other.shut(), other.open(), other.shut()) == (True, True, True)
+        events = [lessor.Missed(1, 0, reset=True), next(event for event in watch if "deleted" in event.kind)]
+    watch_class = import_module(f"lessor.client.{'aio' if api.name == 'asyncio' else 'sync'}.watch").Watch
+    monkeypatch.setattr(watch_class, "next", returning(api, lambda: events.pop(0) if events else None))
+    monkeypatch.setattr(Deadline, "expired", property(lambda _: not events))
+    assert not await call(gate.wait, 600)
+
+
 @scenario
 async def test_a_gate_reports_whether_a_call_changed_it(api):
     gate = api.client.gate("g")
@@ -258,6 +295,7 @@ def observing(api, *steps):
             return returning(api, lambda: None)()
 
     observation = Observation()
+    observation._fetch = returning(api, lambda: steps[0])
     return recipe(api, "stable_leadership").StableLeadership(Mock(observe=lambda: observation)), observation, step
 
 
@@ -287,6 +325,36 @@ async def test_check_raises_after_a_change_of_leader(api):
         await api.inside(scope, resign)
     with pytest.raises(LeadershipChanged):
         scope.check()
+
+
+def ignore_changes(api, monkeypatch):
+    """Keep the watcher from seeing anything, as if the process were paused until the end of the block."""
+    monkeypatch.setattr(recipe(api, "stable_leadership").StableLeadership, "_detect_change", returning(api, Mock()))
+
+
+@pytest.mark.parametrize("change", ["resigned", "replaced", "elected"])
+@scenario
+async def test_the_end_of_a_block_finds_a_change_that_the_watcher_has_missed(api, monkeypatch, change):
+    def act(_):
+        if leadership is not None:
+            leadership.resign()
+        if change != "resigned":
+            election.campaign()
+
+    ignore_changes(api, monkeypatch)
+    election, scope = api.observer.election("e"), api.client.stable_leadership("e")
+    leadership = None if change == "elected" else election.campaign()
+    with pytest.raises(LeadershipChanged):
+        await api.inside(scope, act)
+    assert scope.changed.is_set()
+
+
+@scenario
+async def test_an_outage_at_the_end_of_a_block_is_no_change_of_leader(api, monkeypatch):
+    ignore_changes(api, monkeypatch)
+    describe = Mock(side_effect=Unavailable("no leader", indefinite=False))
+    await api.inside(api.client.stable_leadership("e"), lambda _: monkeypatch.setattr(api.client, "describe", describe))
+    describe.assert_called_once()
 
 
 @scenario
