@@ -72,7 +72,7 @@ class Completion:
         protocol, is_renewing = self._protocol, bool(lease.result and lease.ttl_ms and not lease.has_ended)
 
         def renew() -> None:
-            if is_renewing:
+            if is_renewing:  # the response to the release says whether this has worked
                 deadline_ms = protocol.now_ms + lease.ttl_ms
                 protocol.call(lease.make_renewal(0), on_done=ignore_result, deadline_ms=deadline_ms)
                 protocol.call_at(renew, protocol.now_ms + lease.ttl_ms // 3)

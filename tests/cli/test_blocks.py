@@ -242,9 +242,12 @@ def test_a_restore_does_not_extend_min_hold(cli: Run, restore: Restore, endpoint
 )
 @pytest.mark.parametrize("api", mostly_slow([lessor, lessor.aio]))
 def test_singleton_warns_of_a_run_that_a_restore_has_skipped(restore: Restore, endpoint: str, caplog, api, options):
+    async def job():
+        return "ran"
+
     async def run_job():
         async with api.connect(endpoint) as client:
-            return await client.singleton("report", **options)(lambda: asyncio.sleep(0))()
+            return await client.singleton("report", **options)(job)()
 
     restore("--longest-lease", "1h")
     if api is lessor:
