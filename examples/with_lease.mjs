@@ -1,6 +1,7 @@
 // `withLease` acquires a lease from `lessor web`, renews it while your function `work` runs, and then releases it.
 // `work` receives the token and an AbortSignal. The signal is aborted if the lease is lost or about to expire, and
-// `work` must then stop. See docs/reference/web.md#keeping-a-lease.
+// `work` must then stop. If the lease was lost, `withLease` throws even if `work` has returned.
+// See docs/reference/web.md#keeping-a-lease.
 
 const api = "http://127.0.0.1:9009/api/leases";
 
@@ -26,14 +27,22 @@ export async function withLease(request, work) {
     if (performance.now() < due) return;
     post(`${api}/${token}/renew`, {}).catch((error) => error.code === "not_held" ? stop.abort(error) : cause = error);
   }, 500);
+  const mayHaveExpired = () => performance.now() >= deadline + 1000;
+  let result, endedLate, released;
   try {
-    const result = await work(token, signal);
+    result = await work(token, signal);
     signal.throwIfAborted();
-    return result;
+    endedLate = mayHaveExpired(); // the timer cannot fire while `work` blocks or the process is frozen
   } finally {
     stop.abort();
     clearInterval(renewals);
     clearTimeout(timer);
-    await fetch(`${api}/${token}`, { method: "DELETE", signal: AbortSignal.timeout(2000) }).catch(() => {});
+    released = await fetch(`${api}/${token}`, { method: "DELETE", signal: AbortSignal.timeout(2000) })
+      .then(async (response) => (await response.json()).released)
+      .catch(() => undefined); // the lease then expires by itself
   }
+  // If the work ended in time, a release that comes too late says nothing against it.
+  const lost = endedLate ? !released : released === false && !mayHaveExpired();
+  if (lost) throw new Error("the lease was lost before the work ended");
+  return result;
 }

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs ./report.sh under a lease from `lessor web`, and renews the lease every 10 seconds. If renewals keep failing, it
-# stops the job and its child processes before the lease expires. See docs/reference/web.md#keeping-a-lease.
+# stops the job and its child processes before the lease expires. If the lease was lost, it fails even if the job
+# succeeded. See docs/reference/web.md#keeping-a-lease.
 #
 # If you kill this script while it is still waiting for the lock, its curl process keeps waiting, and may get the lock.
 # No job runs then, and the lock is free again after its TTL.
@@ -16,10 +17,19 @@ post() {  # URL BODY TIMEOUT. On success, it moves the deadline, keeping 5 secon
 field() { printf %s "$reply" | jq -r "$1"; }
 fail() { printf '%s\n' "$1" >&2; exit 1; }
 finish() {  # gives the job and its children 2 seconds to stop
+  status=$?
   trap '' HUP INT TERM
+  ended=`date +%s` expiry=$((deadline + 5))
   for signal in TERM 0 KILL; do kill -$signal -${job:-$!} 2>/dev/null && sleep 1; done
   wait
-  curl -s --max-time 2 -X DELETE "$api/$token" >/dev/null
+  reply=`curl -sf --max-time 2 -X DELETE "$api/$token"`
+  [ "$status" = 0 ] || return
+  case `field .released` in
+    true) return ;;
+    false) [ "$ended" -lt "$expiry" ] && [ "`date +%s`" -ge "$expiry" ] && return ;;  # only the release was late
+    *) [ "$ended" -lt "$expiry" ] && return ;;  # no response, so the deadline decides
+  esac
+  fail "the lease was lost before the work ended"
 }
 
 post "$api" '{"name": "nightly-report", "timeout": 60, "ttl": '$ttl'}' 90 || fail "$reply"

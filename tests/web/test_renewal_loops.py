@@ -24,6 +24,8 @@ Start = Callable[..., "subprocess.Popen[str]"]
 SCRIPT = (ROOT / "examples/with_lease.sh").read_text(encoding="utf-8")
 JAVASCRIPT = (ROOT / "examples/with_lease.mjs").read_text(encoding="utf-8")
 
+LOST = "the lease was lost before the work ended"
+
 JOB = """#!/bin/sh
 trap 'echo stopped; exit 1' TERM
 echo started
@@ -62,12 +64,17 @@ def start(request: pytest.FixtureRequest, web: WebClient, tmp_path: Path) -> Ite
     (tmp_path / "report.sh").write_text(JOB)
     (tmp_path / "report.sh").chmod(0o755)
 
-    def run(ttl: int, name: str = "nightly-report", *, at_once: bool = True) -> "subprocess.Popen[str]":
+    def run(
+        ttl: int, name: str = "nightly-report", *, at_once: bool = True, renews: bool = True
+    ) -> "subprocess.Popen[str]":
         if request.param == "bash":
             text = SCRIPT.replace("ttl=30", f"ttl={ttl}")
         else:
             text = JAVASCRIPT + CALLER.replace("TTL", str(ttl))
-        if at_once:
+        if not renews:  # the release is then the only source of news, so it must outlast a stall
+            text = text.replace("every=10", "every=9999").replace("performance.now() < due", "true")
+            text = text.replace("--max-time 2", "--max-time 60").replace("timeout(2000)", "timeout(60000)")
+        elif at_once:
             text = text.replace("every=10", "every=0").replace("performance.now() < due", "false")
         (tmp_path / "loop.mjs").write_text(text.replace("127.0.0.1:9009", web.address).replace("nightly-report", name))
         pipe = subprocess.PIPE
@@ -175,6 +182,70 @@ def test_the_work_stops_when_renewals_hang(
         over.set()
     assert (output, process.returncode) == ("stopped\n", 1)
     assert "could not be renewed in time" in errors
+
+
+@pytest.mark.slow
+def test_a_loss_that_only_the_release_reveals_is_a_failure(start: Start, client: lessor.Client, tmp_path: Path) -> None:
+    process = start(600, renews=False)
+    client.break_lease(client.leases()[0].token, "it hangs")
+    (tmp_path / "finish").touch()
+    assert LOST in process.communicate(timeout=60)[1]
+    assert process.returncode == 1
+
+
+@pytest.mark.slow
+def test_work_that_fails_keeps_its_own_error(start: Start, client: lessor.Client, tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "report.sh").write_text(JOB + "echo own error >&2; exit 7\n")
+    monkeypatch.setitem(globals(), "CALLER", CALLER.replace("\n});", '\nthrow new Error("own error");});'))
+    process = start(600, renews=False)
+    client.break_lease(client.leases()[0].token, "it hangs")
+    (tmp_path / "finish").touch()
+    errors = process.communicate(timeout=60)[1]
+    assert ("own error" in errors, LOST in errors) == (True, False)
+    assert process.returncode == (7 if "bash" in process.args else 1)
+
+
+@pytest.mark.parametrize(
+    ("deadline_passes", "released", "code"),
+    [
+        ("during the work", False, 1),
+        ("during the work", None, 1),
+        ("during the work", True, 0),  # the deadline is only a lower bound
+        ("during the release", False, 0),
+        ("never", None, 0),
+    ],
+)
+@pytest.mark.slow
+def test_the_deadline_and_the_release_decide_together(
+    start: Start, client: lessor.Client, tmp_path: Path, monkeypatch, deadline_passes: str, released, code: int
+) -> None:
+    """The example's clock jumps once the file `late` exists, as it does for a process that was frozen."""
+    shell_clock = "date() { echo $((`command date +%s` + `[ -e late ] && echo 1000 || echo 0`)); }\n"
+    node_clock = 'const performance = { now: () => Date.now() + 1e6 * fs.existsSync("late") };\n'
+    script = SCRIPT.replace("\nwait $job", "\n[ ! -e freeze ] || touch late\nwait $job")
+    caller = CALLER.replace("\n});", '\nif (existsSync("freeze")) fs.writeFileSync("late", "");});')
+    monkeypatch.setitem(globals(), "SCRIPT", shell_clock + script)
+    monkeypatch.setitem(globals(), "JAVASCRIPT", 'import fs from "node:fs";\n' + node_clock + JAVASCRIPT)
+    monkeypatch.setitem(globals(), "CALLER", caller)
+    process = start(600, renews=False)
+    borrow = LeasesByToken.borrow
+
+    def borrow_for_release(*arguments: Any) -> Any:
+        if deadline_passes == "during the release":
+            (tmp_path / "late").touch()
+        if released is None:
+            raise lessor.Unavailable("no leader", indefinite=True)
+        return borrow(*arguments)
+
+    monkeypatch.setattr(LeasesByToken, "borrow", borrow_for_release)
+    if released is False:
+        client.release(client.leases()[0].token)
+    if deadline_passes == "during the work":
+        (tmp_path / "freeze").touch()
+    (tmp_path / "finish").touch()
+    errors = process.communicate(timeout=60)[1]
+    assert process.returncode == code, errors
+    assert LOST in errors if code else not errors
 
 
 @pytest.mark.parametrize("start", ["bash"], indirect=True)
