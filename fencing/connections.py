@@ -138,6 +138,7 @@ def abort(connection: Any, dialect: Dialect) -> None:
     `autocommit=True`, and the caller's own ROLLBACK statement would fail afterwards.
     """
     if dialect != "sqlite":
+        # The caller goes on to raise its own error, so no failure here can pass for a success.
         with suppress(Exception):  # PostgreSQL's statement fails on purpose, and each driver has its own exceptions
             execute(connection, _FAIL_TRANSACTION if dialect == "postgresql" else "ROLLBACK AND CHAIN")
     elif connection.in_transaction:

@@ -193,7 +193,7 @@ class _Attempt:
         finally:
             self._events.unsubscribe(state, self._changed)
             if not acquire.cancel() and acquire.exception() is None and not may_be_recorded:
-                await acquire.result().release(wait=False)
+                await acquire.result().release(wait=False)  # nobody was given this lease, so nobody needs the result
 
     async def _release_twins(self, client: Client, recorded: Lease) -> None:
         """Release the orphaned grants that a shared lease did not have to wait for. Failing that, they expire."""

@@ -115,6 +115,7 @@ class KeyRecords:
             return
         belongs_in_shared = read(*state.marker.path) in grant.resources
         if not belongs_in_shared or any(check.namespace == WEB_NAMESPACE for check in state.unchanged):
+            # If this is declined, the grant has ended or been recorded, and no longer needs a release.
             await _transact(client, (*state.unchanged, commands.TokenHeld(grant.token)), commands.Release(grant.token))
 
     async def sweep(self, namespace: str) -> None:
@@ -143,7 +144,7 @@ class KeyRecords:
         if versions and (lock := await client.try_acquire([write(*path) for path in versions], None)):
             steps = [commands.EraseRegister(client.namespace, path, lock.token, versions[path]) for path in versions]
             async with lock:
-                await _transact(client, (), *steps)
+                await _transact(client, (), *steps)  # if this is declined, a later sweep finds the keys again
         return bool(due) or not keys
 
     @asynccontextmanager
@@ -172,13 +173,14 @@ class KeyRecords:
             try:
                 yield lock.token
             finally:
-                await lock.release(wait=False)
+                await lock.release(wait=False)  # the write is fenced by the token, so its own result decides
 
     async def _check_rights(self) -> None:
         if time.monotonic() < self._rights_expire_at:
             return
         async with self._clients.borrow(WEB_NAMESPACE) as client:
             may_see = may_hold = False
+            # This only probes the rights: a refusal is the result, and the lock protects nothing.
             with suppress(errors.NotAllowed, errors.NoSuchNamespace, errors.AcquireTimeout):
                 await client.read_register((RECORD_PREFIX,))
                 may_see = True

@@ -94,7 +94,7 @@ class LeasesByToken:
             raise
 
     async def _find_end(self, token: int, scope: Scope) -> tuple[str | None, str | None]:
-        with suppress(LessorError, TimeoutError):
+        with suppress(LessorError, TimeoutError):  # the end is reported even without its cause
             async with asyncio.timeout(DETAILS_TIMEOUT_S), self._history_scan, self._borrow_reader() as client:
                 lanes = 1 if scope.path else limits.TIMELINE_LANES_MAX
                 timeline = await Inspector(client).timeline(ReadTimeline(scope, lanes))
@@ -105,7 +105,7 @@ class LeasesByToken:
         return None, None
 
     async def _refresh(self, token: int) -> None:
-        with suppress(LessorError):
+        with suppress(LessorError):  # this only adds details; the renewal has its own result
             await self._fetch(token, DETAILS_TIMEOUT_S)
 
     async def _fetch(self, token: int, wait_s: float | None = None) -> Json:

@@ -140,7 +140,7 @@ class LocktopusService:
                     await lease.ended.wait()
             except TimeoutError:
                 try:
-                    await lease.release()
+                    await lease.release()  # its holder has disconnected, so there is nobody to tell of a loss
                 except LessorError as error:
                     log.warning("the release of an abandoned lock has not been confirmed yet: %s", error)
 

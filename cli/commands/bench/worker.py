@@ -35,7 +35,7 @@ class Worker(threading.Thread):
             try:
                 lease = acquire(name, TTL_S, timeout=TIMEOUT_S)
                 latencies.append((clock() - started) // 1000)
-                lease.release()
+                lease.release()  # the lock protects no work, so a loss does not matter
             except LessorError:
                 self.errors += 1
 
