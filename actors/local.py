@@ -81,7 +81,6 @@ class LocalHost:
         if (uid := directory.find_owner()[0]) != get_user()[0]:
             raise UnusableDirectory(f"{directory.path} belongs to user {uid}; run its node as that user")
         self._lock_fd = self._lock()
-        directory.remove(directory.stop_file)
         directory.prepare()  # it may have been retired in the meantime
         directory.remove(directory.record_file)
         self._create_files()
@@ -114,6 +113,7 @@ class LocalHost:
                 f"{directory.path} was deleted or replaced while in use, and its leases may still be held; wait for "
                 f"them to expire, or stop their holders and {path_lock.explain_override()}"
             )
+        directory.remove(directory.stop_file)  # once the lock is taken, a request may be meant for this node
         fd = os.open(directory.node_lock, os.O_RDWR | os.O_CREAT | O_NOFOLLOW, 0o600)
         directory.share_open(fd, GROUP_READ)
         if not _retry(lambda: try_lock(fd)):
@@ -290,7 +290,7 @@ class LocalHost:
 
 
 def _listen_again(address: str, shell: Shell) -> None:
-    with suppress(zmq.ZMQError):
+    with suppress(zmq.ZMQError):  # the next poll tries again if a socket is still missing
         if isinstance(shell, GatewayShell):
             shell.port.bind(address)
         elif isinstance(shell, LearnerShell):

@@ -224,6 +224,40 @@ def test_a_waiter_learns_that_the_directory_was_retired(directory, endpoint):
     assert caught.value.indefinite
 
 
+STALL_AFTER_LOCKING = """
+import runpy, time
+from lessor.actors.local import LocalHost
+
+def lock_and_stall(self, lock=LocalHost._lock):
+    fd = lock(self)
+    print("locked", flush=True)
+    request = self._directory.stop_file
+    while not request.exists() or request.read_text() == "old":
+        time.sleep(0.01)
+    return fd
+
+LocalHost._lock = lock_and_stall
+runpy.run_module("lessor", run_name="__main__")
+"""
+
+
+@pytest.mark.slow
+def test_a_node_that_is_starting_obeys_a_new_stop_request_but_not_an_old_one(directory):
+    local_node.ensure_node(directory.path)
+    directory.stop()
+    directory.stop_file.write_text("old")
+    command = [sys.executable, "-c", STALL_AFTER_LOCKING, "local", "serve", directory.path]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as node:
+        try:
+            assert node.stdout.readline() == "locked\n"
+            has_old_request = directory.stop_file.exists()
+            assert directory.stop()
+            assert not directory.is_running()
+            assert not has_old_request
+        finally:
+            node.kill()
+
+
 @pytest.mark.slow
 def test_a_waiter_keeps_its_place_while_the_node_cannot_be_started(directory, endpoint, monkeypatch):  # P7
     with lessor.connect(endpoint) as client, ThreadPoolExecutor(1) as pool:
