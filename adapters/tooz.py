@@ -142,19 +142,21 @@ class LessorLock(locking.Lock):
             log.warning("lock %r was lost before it was released", self._path[-1])
         try:
             with _translate_errors():
-                return lease.release()
+                return lease.release()  # the client logs a loss that only the response reveals
         finally:
             with suppress(ValueError):
                 self._locks.remove(lock)
 
     def break_(self) -> bool:
-        """Break the lock regardless of who holds it. Return False if it is not held."""
+        """Break the lock regardless of who holds it. Return False if no holder was left to break."""
+        was_broken = False
         with _translate_errors():
             held = [view for view in self._get_client().describe(self._path) if not view.waiting]
             for view in held:
-                with suppress(NotHeldError):
+                with suppress(NotHeldError):  # it has ended since, and the lock may have a new holder
                     self._get_client().break_lease(view.token, "it was broken through tooz")
-        return bool(held)
+                    was_broken = True
+        return was_broken
 
     def _last_acquired(self) -> Lock | None:
         return next((lock for lock in reversed(list(self._locks)) if lock.lease is not None), None)
@@ -276,7 +278,7 @@ class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
         try:
             with _translate_errors():
                 if held:
-                    self._client.renew_all(held)
+                    self._client.renew_all(held)  # `_rejoin_groups` and the next election see which were lost
                 else:
                     self._client.ping()
             self._rejoin_groups()

@@ -373,3 +373,22 @@ def test_a_url_without_a_namespace_warns_about_the_configured_one(lessor_node, m
     driver.start()
     driver.stop()
     assert "selects the namespace 'ignored-by-tooz'" in caplog.text
+
+
+def test_break_returns_false_if_the_lock_has_changed_hands(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    operator = start("operator")
+    first, second = start("first").get_lock(b"x"), start("second").get_lock(b"x")
+    describe = operator._client.describe
+
+    def describe_and_hand_over(path: tuple[str, ...]) -> list[lessor.LeaseView]:
+        views = describe(path)
+        assert first.release()
+        assert second.acquire()
+        return views
+
+    assert first.acquire()
+    with monkeypatch.context() as patch:
+        patch.setattr(operator._client, "describe", describe_and_hand_over)
+        assert not operator.get_lock(b"x").break_()
+    assert operator.get_lock(b"x").break_()
+    assert not second.release()
