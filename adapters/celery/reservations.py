@@ -161,7 +161,9 @@ def _try_acquire(message: Message, mode: Mode, deadline: float) -> Lease | None:
 def _extend(message: Message, reservation: Lease | LeaseView) -> None:
     client, ttl = default_client(), message.compute_ttl()
     try:
-        with suppress(LeaseLost, TransactionDeclined):  # the task has already started
+        # Normally the task has already started. If the reservation has expired instead, only its worker can tell, and
+        # warns. A new reservation could outlast the task, and swallow equal calls.
+        with suppress(LeaseLost, TransactionDeclined):
             if isinstance(reservation, Lease):
                 reservation.renew(ttl, timeout=REQUEST_TIMEOUT_S)
             else:

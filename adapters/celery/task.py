@@ -79,7 +79,8 @@ class Unique(Task):
     lock of a running task fails it with LeaseLost once it has returned.
 
     If lessor does not respond within a second, or refuses the reservation, the sender logs a warning and sends the
-    task. A direct call, eager mode, `map`, `starmap` and `chunks` run the function without lessor.
+    task. If the broker takes over 30 seconds to accept a task, its reservation expires, so an equal one can be queued
+    too. A direct call, eager mode, `map`, `starmap` and `chunks` run the function without lessor.
 
     Set `serializer` on the task, not on a call, because a task that is put back is encoded again. A decorator that
     supplies a parameter must pass it by keyword, or `unique_on` looks at the wrong argument.
@@ -189,9 +190,10 @@ class Unique(Task):
         is_expected = request.get(_RESERVED_HEADER) and not (request.delivery_info or {}).get("redelivered")
         if is_expected and is_first_warning("missing_reservation", self.name):
             log.warning(
-                "the reservation of the task %s[%s] is missing. Unless it was broken, or made room in a quota, either "
-                "`unique_for` is shorter than the task was queued, or the sender has other endpoints or another "
-                "namespace than this worker, and takes new calls for duplicates of tasks that have ended",
+                "the reservation of the task %s[%s] is missing. Unless it was broken, made room in a quota, or expired "
+                "during a slow send, either `unique_for` is shorter than the task was queued, or the sender has other "
+                "endpoints or another namespace than this worker, and takes new calls for duplicates of tasks that "
+                "have ended",
                 *(self.name, request.id),
             )
 
