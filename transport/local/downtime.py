@@ -55,6 +55,7 @@ class DowntimeClock:
         """Note that the entries up to `slot` are about to be written."""
         if self._offset_ns is not None:
             os.lseek(self._fd, 0, os.SEEK_SET)
+            # Only a new file can be written in part, and a note that is too short does not count.
             os.write(self._fd, format_note(slot, self._boot, continuous_ns() - self._offset_ns))
 
 

@@ -68,7 +68,7 @@ class SessionDirectory:
 
     def keep_turn(self) -> None:
         """Tell the others that a scan has left nothing to report."""
-        with suppress(OSError), self._open_stamp() as fd:
+        with suppress(OSError), self._open_stamp() as fd:  # without the stamp, the others only scan too
             native.write(fd, stamp := os.urandom(8))
             self._stamp = stamp
 
@@ -87,14 +87,14 @@ class SessionDirectory:
         return {secret: name for secret, name in secrets.items() if secret and len(secret) == limits.SESSION_KEY_BYTES}
 
     def remove(self, name: str) -> None:
-        with suppress(OSError):
+        with suppress(OSError):  # a later scan finds it again
             (self._path / name).unlink()
 
     def has_file(self) -> bool:
         return os.access(f"{self._path}/{self._own}", os.F_OK)
 
     def touch_file(self) -> None:
-        with suppress(OSError):
+        with suppress(OSError):  # at worst, the file is deleted as a leftover, and the TTL applies
             os.utime(self._path / self._own)
 
     def remove_leftovers(self) -> None:

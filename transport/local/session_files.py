@@ -60,7 +60,7 @@ class SessionFile:
                 os.fchmod(fd, mode)
                 os.set_inheritable(fd, True)  # an exec is not a death
             if try_lock(fd):
-                native.write(fd, _seal(fd, origin) + secret)
+                native.write(fd, _seal(fd, origin) + secret)  # a partial file proves no death, so the TTL applies
         except OSError:
             self.remove()
             raise

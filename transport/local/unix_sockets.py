@@ -56,7 +56,7 @@ def list_paths(folder: Path) -> list[Path]:
 def clear(folder: Path) -> None:
     """Delete the sockets of a node that has stopped, since some backup tools fail on them."""
     for path in list_paths(folder):
-        with suppress(OSError):
+        with suppress(OSError):  # a socket without a listener does not pass for a node
             path.unlink()
 
 

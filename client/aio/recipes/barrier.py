@@ -93,7 +93,7 @@ class Barrier(Recipe):
             async with gate:
                 opened = await self._has_opened(round_id)
                 if not opened:
-                    await presence.release()
+                    await presence.release()  # even if it was lost, this party no longer counts, and raises below
                     if not await self._count_arrivals(round_id):
                         await gate.erase()
         if opened:

@@ -144,6 +144,7 @@ class Workers:
             latches = [connection.make_latch() for _ in leases]
             for lease, latch in zip(leases, latches, strict=True):
                 lease._begin_release(on_done=partial(_ignoring_result, latch.open))  # noqa: SLF001 - package-private
+            # A loss shows on the task's own lease, and in the log.
             # If there is no response, the client keeps retrying in the background, or else the leases expire.
             timeout_s = connection.request_timeout_ms / 1000
             deadline = Deadline(time.monotonic, timeout_s)

@@ -66,7 +66,7 @@ class DeathReporter:
         """Void the verifier, so that not even a copy of the file can end the session. Return whether there was one."""
         verifier, self._verifier = self._verifier, 0
         if verifier and self._protocol.session:
-            self._protocol.call(BindSession(0), on_done=ignore_result)
+            self._protocol.call(BindSession(0), on_done=ignore_result)  # the caller withdraws the file in any case
         return verifier > 0
 
     def report(self, dead: Sequence[bytes], *, on_done: OnReported) -> None:

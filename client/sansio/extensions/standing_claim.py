@@ -79,6 +79,7 @@ class StandingClaim:
             self._protocol.abandon(acquire)
         if self.lease is not None and not self.lease.has_ended:
             deadline_ms = self._protocol.now_ms + RELEASE_TIMEOUT_MS
+            # The role ends whatever the response is, and the client logs a loss that it reveals.
             self._protocol.release(self.lease, on_done=lambda _: on_done(), deadline_ms=deadline_ms)
         else:
             on_done()

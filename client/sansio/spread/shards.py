@@ -217,6 +217,7 @@ class Shards:
         self._mark(slot)
 
     def _on_released(self, result: ResultOrError) -> None:
+        """The handler has ended, so a refusal changes nothing. The client logs a loss that it reveals."""
         self._releases -= 1
         self._are_releases_failing = isinstance(result, LessorError)
         self._alarm.set()

@@ -95,7 +95,7 @@ class Barrier(Recipe):
             with gate:
                 opened = self._has_opened(round_id)
                 if not opened:
-                    presence.release()
+                    presence.release()  # even if it was lost, this party no longer counts, and raises below
                     if not self._count_arrivals(round_id):
                         gate.erase()
         if opened:

@@ -206,7 +206,7 @@ def release_overdue_marker(client: LeaseClient, path: tuple[str, ...]) -> None:
     about = client.about(path)
     for view in () if about.pins else about.leases:
         if is_overdue(client, view, path):
-            client.release(view.token)
+            client.release(view.token)  # it may be gone already; the next claim decides who runs
 
 
 def is_overdue(client: LeaseClient, marker: LeaseView, path: tuple[str, ...]) -> bool:
