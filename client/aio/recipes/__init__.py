@@ -7,5 +7,5 @@
 - Jobs: `singleton.py` and `workers.py`. `markers.py` marks the start of a singleton's run, and `job_recorder.py` stores
   its outcome, which `recorded_call.py` derives from the function's.
 - Their helpers: `watching.py` waits for events, `observation.py` iterates over changes, and `monitor.py` runs a task
-  beside a block.
+  beside a block. `base.py` makes a pickled recipe take its sender's settings along.
 """
