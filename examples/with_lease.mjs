@@ -1,7 +1,7 @@
 // `withLease` acquires a lease from `lessor web`, renews it while your function `work` runs, and then releases it.
 // `work` receives the token and an AbortSignal. The signal is aborted if the lease is lost or about to expire, and
 // `work` must then stop. If the lease was lost, `withLease` throws even if `work` has returned.
-// See docs/reference/web.md#keeping-a-lease.
+// The TTL must be several seconds, because the last second is kept in hand. See docs/reference/web.md#keeping-a-lease.
 
 const api = "http://127.0.0.1:9009/api/leases";
 

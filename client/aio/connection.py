@@ -30,7 +30,7 @@ from ..warnings import is_first_warning
 from .engine import LoopEngine
 from .loop import call_at_loop_end, call_soon, check_not_trio, is_current_loop, running_loop
 from .stopped_loop import StoppedLoopCheck
-from .task_id import list_cancelled_ids
+from .task_id import find_working_ids
 
 log = logging.getLogger("lessor.client.shared.notify")
 
@@ -229,10 +229,10 @@ class AsyncConnection(BaseConnection):
             await asyncio.shield(task)
             return
         self._closed = True
-        warn_about_open_blocks(self.protocol, {*closer_ids, *list_cancelled_ids()})
         engine = self._engine
         if engine is None:
             return
+        warn_about_open_blocks(self.protocol, (find_working_ids(engine.loop) - set(closer_ids)).__contains__)
         if not is_current_loop(engine.loop):
             await self._close_from_other_loop(engine)
             return

@@ -796,6 +796,8 @@ class LeaseClient(AdminClient):
 
         If another caller is still inside a lock's block, that block continues unlocked, and this call logs a warning.
 
+        In asyncio, a task that has been cancelled causes no warning. If its cleanup needs the lock, await it first.
+
         Before that, it stops the handlers of `spread`, and waits for them for as long as they take. A handler that
         calls `close` would wait for itself, and so gets LockMisused.
 

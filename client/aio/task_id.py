@@ -25,9 +25,9 @@ def current_task() -> object:
         return None
 
 
-def list_cancelled_ids() -> list[int]:
-    """Return the IDs of this event loop's tasks that have been told to stop, but have yet to end."""
-    return [asyncio_task_ids[task] for task in asyncio.all_tasks() if task.cancelling() and task in asyncio_task_ids]
+def find_working_ids(loop: asyncio.AbstractEventLoop) -> set[int]:
+    """Return the IDs of an event loop's tasks that have neither ended nor been cancelled."""
+    return {asyncio_task_ids.get(task, 0) for task in asyncio.all_tasks(loop) if not task.cancelling()} - {0}
 
 
 def client_scope() -> asyncio.AbstractEventLoop:

@@ -216,7 +216,7 @@ class BlockingConnection(BaseConnection):
         for spread in self.stop_spreads():
             spread.join()
         self._closed = True
-        warn_about_open_blocks(self.protocol, list_caller_ids())
+        warn_about_open_blocks(self.protocol, lambda task_id: task_id not in list_caller_ids())
         self._engine.retire(CLOSE_TIMEOUT_MS)
         self._engine.join(CLOSE_TIMEOUT_MS / 1000 + JOIN_TIMEOUT_S)
 

@@ -60,17 +60,20 @@ class Gate(Recipe):
         return (await self._client.about(self._marker, timeout=timeout)).created
 
     async def wait(self, timeout: Duration | None = None) -> bool:
-        """Wait until the gate is open, or has been opened and shut again during the wait. Return False on timeout."""
+        """Wait until the gate is open, or has been opened and shut again during the wait. Return False on timeout.
+
+        A waiter that is paused until the service has discarded the event of such a brief opening misses it.
+        """
         deadline = Deadline(time.monotonic, timeout)
         since = await self._client.revision()
         if not await self.is_shut():
             return True
         async with wake_only_for(self._client.watch(self._marker, since=since), is_wanted=may_open_gate) as watch:
-            was_reset = False  # another cluster's events may be older than this wait
             while not deadline.expired:
                 event = await watch.next(timeout=deadline.remaining())
-                was_reset = was_reset or (isinstance(event, Missed) and event.reset)
-                if isinstance(event, Event) and event.kind == "semaphore_deleted" and not was_reset:
+                if isinstance(event, Missed) and event.reset:  # another cluster's events may be older than this wait
+                    since = await self._client.revision()
+                if isinstance(event, Event) and event.kind == "semaphore_deleted" and event.revision > since:
                     return True
                 if (deadline.remaining() == 0 or may_open_gate(event)) and not await self.is_shut():
                     return True

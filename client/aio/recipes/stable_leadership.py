@@ -70,7 +70,8 @@ class StableLeadership:
         """Stop watching, and ask the service for the leader once more. In an outage, wait no longer than a release.
 
         Raises:
-            LeadershipChanged: the leader changed during the block. An exception from the block takes precedence.
+            LeadershipChanged: the leader changed during the block, or before the service responded. An exception from
+                the block takes precedence.
         """
         monitor = self._monitor  # asyncio only
         if monitor is not None:  # asyncio only

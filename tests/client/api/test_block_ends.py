@@ -72,6 +72,19 @@ async def test_closing_is_quiet_about_leases_that_are_meant_to_be_held_until_exi
     assert "closing its client" not in caplog.text
 
 
+@scenario
+async def test_closing_is_quiet_about_a_block_whose_thread_or_task_has_ended(api, caplog):
+    async def start():
+        await call(getattr(await call(api.client.acquire, "x"), api.enter))
+        return await call(api.client.describe, "x")
+
+    leases = []
+    api.client._connection.release_on_collect = lambda lease, _: leases.append(lease)
+    assert await api.elsewhere(start)
+    await call(api.client.close)
+    assert (len(leases), list_warnings(caplog)) == (1, [])
+
+
 def test_closing_is_quiet_about_a_block_whose_release_is_under_way(namespace_url, caplog):
     resumed = threading.Event()
     with lessor.connect(namespace_url) as client, ThreadPoolExecutor(1) as pool:
@@ -118,7 +131,7 @@ async def test_a_refused_release_leaves_the_exception_of_the_block(api, kind, mo
     refuse_releases(monkeypatch)
     with pytest.raises(KeyError):
         await run_guarded(api, kind, Mock(side_effect=KeyError))
-    assert "cannot release 'x' after its block has failed: the key may not hold it" in caplog.text
+    assert "cannot release 'x' at the end of its block: the key may not hold it" in caplog.text
 
 
 @scenario
