@@ -22,15 +22,21 @@ DIGEST_LENGTH: Final = 32
 
 
 class Call(NamedTuple):
-    """What equal calls of a task have in common."""
+    """What equal calls of a task have in common.
+
+    Attributes:
+        digest: the hash of the arguments. It leaves out the classes of models, as the workers of 0.13.0 do.
+        exact_digest: the same, unless there are such classes.
+    """
 
     task: str
     digest: str
+    exact_digest: str
 
     @property
     def active(self) -> tuple[str, ...]:
-        """The name on which each queued or running task has a read lease."""
-        return ROOT, self.task, self.digest, "active"
+        """The name on which each task has a read lease for as long as it makes equal calls duplicates."""
+        return ROOT, self.task, self.exact_digest, "active"
 
     @property
     def running(self) -> tuple[str, ...]:
@@ -60,7 +66,13 @@ def select_parameters(task: str, signature: inspect.Signature, unique_on: object
 
 
 def identify_call(
-    task: str, signature: inspect.Signature, unique_on: object, args: Sequence[Any], kwargs: Mapping[str, Any]
+    task: str,
+    signature: inspect.Signature,
+    unique_on: object,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    *,
+    is_pickled: bool,
 ) -> Call:
     """Hash the arguments that count, whether they are given by position, by keyword or by default."""
     names = select_parameters(task, signature, unique_on)
@@ -73,28 +85,48 @@ def identify_call(
                 "supplies a parameter, give that a default, and let the decorator pass it by keyword"
             ) from None
         # A decorator may supply the others. If the call is simply wrong, Celery reports that.
-        return _hash(task, {"*": _to_json(task, "*args", args), "**": _to_json(task, "**kwargs", kwargs)})
+        digest = _hash({"*": _to_json(task, "*args", args), "**": _to_json(task, "**kwargs", kwargs)})
+        return Call(task, digest, digest)
     values = {name: _to_json(task, name, value) for name, value in call.arguments.items() if name in names}
     call.apply_defaults()
     for name in set(names) - values.keys():
         with suppress(BadRequest):  # such a default is the same in every call that leaves it out
             values[name] = _to_json(task, name, call.arguments[name])
-    return _hash(task, values)
+    classes = {
+        name: f"{type(value).__module__}.{type(value).__qualname__}"
+        for name, value in call.arguments.items()
+        # In JSON, a model with kombu's hook reaches the worker without its class.
+        if name in values and _is_model(value) and (is_pickled or not hasattr(value, "__json__"))
+    }
+    digest = _hash(values)
+    return Call(task, digest, _hash([values, classes]) if classes else digest)
 
 
-def _hash(task: str, values: Mapping[str, object]) -> Call:
-    text = json.dumps(values, sort_keys=True, separators=(",", ":"))
-    return Call(task, hashlib.sha256(text.encode()).hexdigest()[:DIGEST_LENGTH])
+def hash_options(task: str, options: Mapping[str, Any]) -> str:
+    """Hash the options of a call, or raise BadRequest if they cannot be compared."""
+    return _hash(_to_json(task, "options", options))
+
+
+def _hash(value: object) -> str:
+    text = json.dumps(value, sort_keys=True, separators=(",", ":"))
+    return hashlib.sha256(text.encode()).hexdigest()[:DIGEST_LENGTH]
+
+
+def _is_model(value: object) -> bool:
+    return hasattr(type(value), "model_dump")
 
 
 def _to_json(task: str, name: str, value: Any) -> object:
     """Return an argument as plain JSON, so that the sender's tuple equals the list that the worker receives."""
     try:
-        # With `pydantic=True`, Celery sends a model as its dump. One that masks or omits a field cannot stand for it.
-        if hasattr(type(value), "model_dump") and value.model_validate(dump := value.model_dump(mode="json")) == value:
+        # A dump that masks or omits a field cannot stand for its model.
+        if _is_model(value) and value.model_validate(dump := value.model_dump(mode="json")) == value:
             value = dump
         return json.loads(encode_json(value))  # type: ignore[no-untyped-call]
     except (TypeError, ValueError, RecursionError) as error:
+        with suppress(TypeError, ValueError):  # only this form validates if it has aliases or strict fields
+            if _is_model(value) and value.model_validate_json(text := value.model_dump_json(by_alias=True)) == value:
+                return json.loads(text)
         raise BadRequest(
             f"the argument {name!r} of the task {task} cannot be compared, because it is not JSON ({error}); pass a "
             "plain value such as an ID, or list only the other arguments in unique_on"

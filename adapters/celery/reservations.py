@@ -3,6 +3,7 @@
 Each queued or running task has a read lease on its call's `active` name, with the task's ID as the holder. In the
 queue, that is its *reservation*: a detached lease that nothing renews. While it runs, it is part of an ordinary lock,
 which a killed worker cannot keep. That lock begins before the reservation ends, so the name is never free in between.
+With `unique_until="start"`, that lock leaves the name out, so it is free from just before the task's function begins.
 
 A sender asks for the write lease, which it gets only if there is no reader, and turns that into its reservation. Every
 reservation also covers a name for the task's ID, so a task cannot have two.
@@ -10,7 +11,7 @@ reservation also covers a name for the task's ID, so a task cannot have two.
 
 import logging
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final, NamedTuple
 
@@ -33,8 +34,15 @@ REQUEST_TIMEOUT_S: Final = 1.0
 TURN_WAIT_S: Final = 0.25
 """How long a worker waits for an equal task to end. That is enough for one that has just queued its own successor."""
 
+POLL_INTERVAL_S: Final = 1.0
+"""How often a redelivered task checks whether its first run has ended."""
+
 ATTEMPTS_MAX: Final = 3
 """How often a sender asks for a name that is refused although no task has it. A lock delay keeps refusing it."""
+
+HOLDERS_ASKED_MAX: Final = 3
+"""About how many holders a sender asks whether they have ended. Workers without `Unique` leave one behind for each run.
+"""
 
 log = logging.getLogger("lessor.adapters.celery")
 
@@ -63,10 +71,12 @@ class Message(NamedTuple):
 
 
 @contextmanager
-def reserving(message: Message, *, must_send: bool) -> Iterator[bool]:
+def reserving(
+    message: Message, *, must_send: bool, has_ended: Callable[[str], bool] = lambda _: False
+) -> Iterator[bool]:
     """Reserve a task's name while the block sends it. If the service fails or refuses, warn and run the block anyway.
 
-    The block is told whether there is a reservation.
+    The block is told whether there is a reservation. `has_ended` gets the ID of a task that has the name.
 
     The reservation gets its full duration only afterwards, so that a sender that is killed in the block keeps equal
     tasks out for no longer than `TTL_S`.
@@ -76,7 +86,8 @@ def reserving(message: Message, *, must_send: bool) -> Iterator[bool]:
     """
     deadline, reservation = time.monotonic() + REQUEST_TIMEOUT_S, None
     try:
-        reservation = (None if must_send else _reserve_first(message, deadline)) or _reserve_beside(message, deadline)
+        reservation = None if must_send else _reserve_first(message, deadline, has_ended)
+        reservation = reservation or _reserve_beside(message, deadline)
     except LessorError as error:
         text = "sending the task %s[%s] without a reservation, so an equal task may be queued too: %s"
         log.warning(text, message.call.task, message.task_id, error)
@@ -96,19 +107,36 @@ def end_reservation(task: str, task_id: str) -> bool:
     return reservation is not None and default_client().release(reservation.token, timeout=REQUEST_TIMEOUT_S)
 
 
-def make_run_lock(call: Call, task_id: str) -> Lock:
-    """Return the lock under which a task runs."""
-    return default_client().lock([write(call.running), read(call.active)], TTL_S, timeout=TURN_WAIT_S, holder=task_id)
+def make_run_lock(call: Call, task_id: str, *, keeps_name: bool, waits: bool) -> Lock:
+    """Return the lock under which a task runs. Unless it keeps the name, senders see only the queued tasks."""
+    resources = [write(call.running), read(call.active)] if keeps_name else [write(call.running)]
+    return default_client().lock(resources, TTL_S, timeout=TURN_WAIT_S if waits else 0, holder=task_id)
 
 
-def _reserve_first(message: Message, deadline: float) -> Lease | None:
-    """Reserve a name that no task has, or raise Duplicate. Return None if it has only holders that seem to be dead."""
+def wait_for_own_run(call: Call, task_id: str, *, has_waited: bool) -> bool:
+    """Wait while a live worker runs this very task. Return True if it has, and the lock is now free.
+
+    A task that has waited once goes on waiting if an equal one takes its turn. It polls, because a claim in the lock's
+    queue would keep senders from reserving the name.
+    """
+    with suppress(LessorError):
+        while holders := [view for view in _list_claims(call.running, REQUEST_TIMEOUT_S) if not view.waiting]:
+            has_waited = has_waited or holders[0].holder == task_id
+            if not (has_waited and _is_alive(holders[0])):
+                return False
+            time.sleep(POLL_INTERVAL_S)
+        return has_waited
+    return False
+
+
+def _reserve_first(message: Message, deadline: float, has_ended: Callable[[str], bool]) -> Lease | None:
+    """Reserve a name that no task has, or raise Duplicate. Return None if its holders seem dead, or have ended."""
     path = message.call.active
     for _ in range(ATTEMPTS_MAX):
         try:
             lease = _try_acquire(message, Mode.WRITE, deadline)
         except ServiceBusy:  # a full quota refuses a claim before its conflicts are checked
-            _refuse_duplicate(_list_claims(path, _remaining(deadline)))
+            _refuse_duplicate(_list_claims(path, _remaining(deadline)), has_ended)
             raise
         if lease is not None:
             try:
@@ -118,16 +146,23 @@ def _reserve_first(message: Message, deadline: float) -> Lease | None:
                 raise
             return lease
         if views := _list_claims(path, _remaining(deadline)):  # otherwise the other task has just ended
-            _refuse_duplicate(views)
+            _refuse_duplicate(views, has_ended)
             break
     return None
 
 
-def _refuse_duplicate(views: list[LeaseView]) -> None:
-    """Raise Duplicate if a task is alive. A killed run keeps its lease for a TTL, but must not swallow new calls."""
-    for view in views:
-        if not view.orphaned and view.unresponsive_for is None:
-            raise Duplicate(view.holder)
+def _refuse_duplicate(views: list[LeaseView], has_ended: Callable[[str], bool]) -> None:
+    """Raise Duplicate if a task is alive. A lease that has outlived its task must not swallow new calls."""
+    task_ids = list(dict.fromkeys([view.holder for view in views if _is_alive(view)]))
+    # The oldest will normally run first. If it has ended, the task that was sent instead is among the newest.
+    for task_id in [*task_ids[:1], *task_ids[:0:-1]][:HOLDERS_ASKED_MAX]:
+        if not has_ended(task_id):
+            raise Duplicate(task_id)
+
+
+def _is_alive(view: LeaseView) -> bool:
+    """A killed run keeps its lease for a TTL."""
+    return not view.orphaned and view.unresponsive_for is None
 
 
 def _reserve_beside(message: Message, deadline: float) -> Lease | LeaseView | None:

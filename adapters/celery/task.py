@@ -7,20 +7,22 @@ import random
 import time
 import uuid
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass
-from typing import Any, Final, NoReturn, Self
+from dataclasses import dataclass, field
+from typing import Any, Final, Literal, NoReturn, Self
 
 from celery import Task, signals
 from celery.exceptions import Reject, Retry
 
 from ...client.durations import Duration, ttl_to_milliseconds
-from ...client.errors import AcquireTimeout, KeyRefused, LessorError, ServiceBusy, Unavailable
+from ...client.errors import AcquireTimeout, BadRequest, KeyRefused, LessorError, ServiceBusy, Unavailable
 from ...client.warnings import is_first_warning
-from .names import Call, identify_call, select_parameters
+from .contention import Contention
+from .names import Call, hash_options, identify_call, select_parameters
 from .outage import Outage
-from .reservations import Duplicate, Message, end_reservation, log, make_run_lock, reserving
+from .reservations import Duplicate, Message, end_reservation, log, make_run_lock, reserving, wait_for_own_run
+from .results import Results
 
 PUT_BACK_S: Final = 5.0
 """The average delay of a task that must wait. Each one varies by half of this, so that they do not return together."""
@@ -39,17 +41,21 @@ class _Delivery:
         call: its call, as it was before the task could change its arguments.
         is_running: the task is under its lock. Celery's request would not show a direct call from the same task.
         is_settled: its reservation has ended, or has passed on to another message with the same ID.
+        successors: the results of the equal tasks that it has sent, by all their arguments and options.
     """
 
     task_id: str
     call: Call | None = None
     is_running: bool = False
     is_settled: bool = False
+    successors: dict[tuple[Call, str], Any] = field(default_factory=dict)
 
 
 _delivery: Final[ContextVar[_Delivery | None]] = ContextVar("lessor_celery_delivery", default=None)
 
 _outage: Final = Outage()
+_contention: Final = Contention()
+_results: Final = Results()
 
 
 class Unique(Task):
@@ -66,17 +72,32 @@ class Unique(Task):
         unique_for: how long a message that is never delivered keeps equal tasks out, counted from when it is due. It
             should be longer than a task waits in the queue. With the time until it is due, it counts for at most a
             week, which is the longest that a lease can last.
+        unique_until: with "end", a task keeps equal ones out until it has ended. With "start", it does so only while it
+            is queued or waiting for a retry, so a run starts after every call, unless that task is lost, revoked or
+            expires. A worker of lessor 0.13.0 treats "start" like "end".
 
     A duplicate call of `delay` or `apply_async` returns the other task's `AsyncResult`, and its own options, such as
     `countdown` or `queue`, have no effect. If that task is still being sent and the broker then fails, it never runs.
+    With the `rpc://` backend, only the process that sent a task can `get()` its result. If a worker's host falls silent
+    during a run, calls are dropped for about ten seconds, until lessor notices.
+
+    A task that has ended can leave its name behind, as when a worker without `Unique` has run it. If the result backend
+    is the broker's own Redis server, a sender asks it about the task, and ignores one that has ended. Any other backend
+    is not asked, because it could delay the sender.
 
     Whatever somebody waits for is always sent: a retry, a member of a chain, group or chord, a call with its own
-    `task_id` or with callbacks, and a task's own successor, unless another thread sends that.
+    `task_id` or with callbacks, and a task's own successor, unless another thread sends that. If a run repeats a
+    call of itself with the same arguments and options, the first one is sent, and the others return its result. With
+    "start" and no `unique_on`, that first one is an ordinary call, which a queued task makes a duplicate.
 
     Equal tasks never run at the same time, even if `send_task` sent them. One that must wait goes back to the queue for
     about five seconds, and uses up none of its retries. So does every task during an outage of lessor, or while a quota
     is full. KeyRefused, NotAllowed, NoSuchNamespace and BadRequest fail the task instead. An outage that outlasts the
     lock of a running task fails it with LeaseLost once it has returned.
+
+    Each copy of a message that the broker delivers again runs, as it would without `Unique`. With `acks_late`, a copy
+    that arrives during the first run, as after Redis's visibility timeout, waits in its worker for that run to end.
+    That wait counts toward the task's time limit.
 
     If lessor does not respond within a second, or refuses the reservation, the sender logs a warning and sends the
     task. If the broker takes over 30 seconds to accept a task, its reservation expires, so an equal one can be queued
@@ -90,6 +111,7 @@ class Unique(Task):
 
     unique_on: Collection[str] | None = None
     unique_for: Duration = 3600.0
+    unique_until: Literal["end", "start"] = "end"
 
     __signature: inspect.Signature
 
@@ -105,6 +127,7 @@ class Unique(Task):
         task.run, task.__signature = wrapper, inspect.signature(run)
         select_parameters(cls.name or cls.__name__, task.__signature, task.unique_on)  # a worker must not even start
         task.__get_unique_for_s()
+        task.__keeps_name()
         return task
 
     def apply_async(
@@ -121,38 +144,65 @@ class Unique(Task):
         """Send the task, unless an equal one is queued or running. Return the result of whichever will do the work.
 
         Raises:
-            BadRequest: an argument cannot be compared, or `unique_on` or `unique_for` is invalid. Nothing was sent.
+            BadRequest: an argument cannot be compared, or one of the three options is invalid. Nothing was sent.
         """
         options |= {"producer": producer, "link": link, "link_error": link_error, "shadow": shadow}
         if self.app.conf.task_always_eager or not _is_unique(self):
             return super().apply_async(args, kwargs, task_id=task_id, **options)
-        call, caller = self.__identify(args, kwargs), _delivery.get()
-        is_successor = caller is not None and caller.call == call  # its caller's lock would make it a duplicate
-        must_send = is_successor or any([task_id, link, link_error, *map(options.get, _AWAITED)])
-        task_id = task_id or str(uuid.uuid4())
+        keeps_name, is_pickled = self.__keeps_name(), options.get("serializer", self.serializer) == "pickle"
+        received = (args, kwargs) if is_pickled else self.__dump_models(args, kwargs)
+        call, caller = self.__identify(*received, self.unique_on, is_pickled=is_pickled), _delivery.get()
+        must_send, key = any([task_id, link, link_error, *map(options.get, _AWAITED)]), None
+        if caller is not None and caller.call == call and not must_send:  # the task sends its own successor
+            if caller.is_running:  # otherwise an earlier successor may already have started
+                with suppress(BadRequest):  # when in doubt, send
+                    key = self.__identify(*received, None, is_pickled=is_pickled), hash_options(self.name, options)
+                if key in caller.successors:
+                    return caller.successors[key]
+            # Its caller's lock would make it a duplicate, or an equal task may not do the same work. Otherwise, each
+            # call from outside would add another chain to a task that always schedules itself again.
+            must_send = keeps_name or self.unique_on is not None or bool(caller.successors)
+        result = self.__send(call, args, kwargs, task_id or str(uuid.uuid4()), options, must_send=must_send)
+        if caller is not None and key is not None:
+            caller.successors[key] = result
+        if caller is not None and caller.task_id == task_id:  # as in a retry
+            caller.is_settled = True
+        return result
+
+    def __send(
+        self,
+        call: Call,
+        args: Sequence[Any] | None,
+        kwargs: Mapping[str, Any] | None,
+        task_id: str,
+        options: dict[str, Any],
+        *,
+        must_send: bool,
+    ) -> Any:
+        message = self.__describe_message(call, task_id, options)
+        has_ended = functools.partial(_results.has_ended, self)
         try:
-            with reserving(self.__describe_message(call, task_id, options), must_send=must_send) as is_reserved:
+            with reserving(message, must_send=must_send, has_ended=has_ended) as is_reserved:
                 options["headers"] = {**(options.get("headers") or {}), _RESERVED_HEADER: is_reserved}
-                result = super().apply_async(args, kwargs, task_id=task_id, **options)
+                return super().apply_async(args, kwargs, task_id=task_id, **options)
         except Duplicate as duplicate:
             log.info("did not send %s, because the equal task %s is queued or running", self.name, duplicate.task_id)
             result = self.AsyncResult(duplicate.task_id)
             result.ignored = options.get("ignore_result", self.ignore_result)  # or `get` would wait forever
-        else:
-            if caller is not None and caller.task_id == task_id:  # as in a retry
-                caller.is_settled = True
-        return result
+            return result
 
     def __run(self, run: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         delivery = _delivery.get() or _Delivery(str(self.request.id))
         if not (_is_unique(self) and _is_delivered(self.request)) or delivery.is_running:
             return run(*args, **kwargs)
-        delivery.call = call = self.__identify(args, kwargs)
-        task_id, has_started = delivery.task_id, False
+        delivery.call = call = self.__identify(args, kwargs, self.unique_on, is_pickled=True)  # a model has its class
+        task_id, keeps_name, has_started, has_waited = delivery.task_id, self.__keeps_name(), False, False
         while True:
+            waits = _contention.should_wait(call.running)
             try:
                 _outage.check()
-                with make_run_lock(call, task_id):
+                with make_run_lock(call, task_id, keeps_name=keeps_name, waits=waits):
+                    _contention.forget(call.running)
                     if not end_reservation(self.name, task_id):
                         self.__warn_if_reserved_elsewhere()
                     has_started = delivery.is_running = delivery.is_settled = True
@@ -164,6 +214,13 @@ class Unique(Task):
                 if has_started or isinstance(error, KeyRefused):
                     raise
                 _outage.note(error)
+                if waits and _is_contended(error):
+                    _contention.note_timeout(call.running)
+                # Put back, a copy of a running task would become a new message, which that run does not acknowledge.
+                # It would outlast the broker's visibility timeout in turn, and so on without end.
+                may_be_copy = _is_contended(error) and self.acks_late and _is_redelivered(self.request)
+                if may_be_copy and (has_waited := wait_for_own_run(call, task_id, has_waited=has_waited)):
+                    continue
                 # If reservations have filled a quota, no task can take its lock until it gives up its own.
                 if not (isinstance(error, ServiceBusy) and _try_end_reservation(self.name, task_id)):
                     delivery.is_settled = True
@@ -174,9 +231,8 @@ class Unique(Task):
         delay_s = round(PUT_BACK_S * random.uniform(0.5, 1.5), 2)  # noqa: S311 - only a jitter
         signature = self.signature_from_request(countdown=delay_s)
         message = self.__describe_message(call, task_id, signature.options)
-        is_contended = isinstance(cause, AcquireTimeout) and not cause.indefinite  # or a request would fail too
-        try:
-            with reserving(message, must_send=True) if is_contended else nullcontext():
+        try:  # unless the lock is merely taken, a reservation would fail too
+            with reserving(message, must_send=True) if _is_contended(cause) else nullcontext():
                 super().apply_async(signature.args, signature.kwargs, **signature.options)
         except Exception as error:
             if self.acks_late:  # the broker still has the message
@@ -187,7 +243,7 @@ class Unique(Task):
     def __warn_if_reserved_elsewhere(self) -> None:
         """Warn of a reservation that this worker cannot see, since its sender would drop new calls in silence."""
         request = self.request
-        is_expected = request.get(_RESERVED_HEADER) and not (request.delivery_info or {}).get("redelivered")
+        is_expected = request.get(_RESERVED_HEADER) and not _is_redelivered(request)
         if is_expected and is_first_warning("missing_reservation", self.name):
             log.warning(
                 "the reservation of the task %s[%s] is missing. Unless it was broken, made room in a quota, or expired "
@@ -197,8 +253,22 @@ class Unique(Task):
                 *(self.name, request.id),
             )
 
-    def __identify(self, args: Sequence[Any] | None, kwargs: Mapping[str, Any] | None) -> Call:
-        return identify_call(self.name, self.__signature, self.unique_on, args or (), kwargs or {})
+    def __dump_models(self, args: Any, kwargs: Any) -> tuple[Any, Any]:
+        """Return the arguments as Celery will send them. With `pydantic=True`, its newer versions dump the models."""
+        dump = getattr(self, "_dump_pydantic_arguments", None)
+        return (args, kwargs) if dump is None else dump(args, kwargs)
+
+    def __identify(
+        self, args: Sequence[Any] | None, kwargs: Mapping[str, Any] | None, unique_on: object, *, is_pickled: bool
+    ) -> Call:
+        return identify_call(self.name, self.__signature, unique_on, args or (), kwargs or {}, is_pickled=is_pickled)
+
+    def __keeps_name(self) -> bool:
+        """Return whether a run makes equal calls duplicates."""
+        if self.unique_until not in ("end", "start"):
+            name = self.name or type(self).__name__
+            raise BadRequest(f'unique_until of the task {name} must be "end" or "start", got {self.unique_until!r:.80}')
+        return self.unique_until == "end"
 
     def __describe_message(self, call: Call, task_id: object, options: Mapping[str, Any]) -> Message:
         seconds = max(0.0, _to_delay(options.get("countdown") or options.get("eta") or 0)) + self.__get_unique_for_s()
@@ -218,6 +288,14 @@ def _is_unique(task: Any) -> bool:
 def _is_delivered(request: Any) -> bool:
     """Return whether a request has come from the broker."""
     return not (request.called_directly or request.is_eager)
+
+
+def _is_redelivered(request: Any) -> bool:
+    return bool((request.delivery_info or {}).get("redelivered"))
+
+
+def _is_contended(error: LessorError) -> bool:
+    return isinstance(error, AcquireTimeout) and not error.indefinite
 
 
 def _to_delay(when: float | str | dt.datetime) -> float:

@@ -5,6 +5,7 @@ import functools
 import re
 import subprocess
 import sys
+import threading
 import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -22,15 +23,33 @@ from ..support.given_warnings import forget_warnings
 from ..support.waiting import until
 
 celery = pytest.importorskip("celery")
+pydantic = pytest.importorskip("pydantic")
 
 from celery import chain, group, signals  # noqa: E402 - after the skip
 from celery.app.task import Context  # noqa: E402
 from celery.app.trace import build_tracer  # noqa: E402
 from celery.exceptions import Ignore  # noqa: E402
 
-from lessor.adapters.celery import Unique, outage, reservations  # noqa: E402
+from lessor.adapters.celery import Unique, contention, outage, reservations, results  # noqa: E402
 
 HOUR = 3600
+
+
+class Store(pydantic.BaseModel):
+    name: str
+
+
+class Warehouse(pydantic.BaseModel):
+    name: str
+
+
+class Aliased(pydantic.BaseModel):
+    order_id: int = pydantic.Field(alias="orderId")
+
+
+class Strict(pydantic.BaseModel):
+    model_config = pydantic.ConfigDict(strict=True)
+    order_id: uuid.UUID
 
 
 class Site:
@@ -39,7 +58,9 @@ class Site:
     def __init__(self, client, connection):
         self.client, self.runs = client, []
         self.app = connection.app
-        self._queue = connection.SimpleQueue(self.app.amqp.queues[self.app.conf.task_default_queue], no_ack=True)
+        self._queue = connection.SimpleQueue(
+            self.app.amqp.queues[self.app.conf.task_default_queue], no_ack=True, accept=["json", "pickle"]
+        )
 
     def define(self, function=None, **options):
         def export(store, pages=1):
@@ -53,15 +74,17 @@ class Site:
     def take(self):
         return self._queue.get_nowait()
 
-    def deliver(self, message=None):
+    def deliver(self, message=None, *, redelivered=False):
         """Run the next message as a worker's process does, and return its state and its exception or value."""
-        message, outcomes = message or self.take(), []
+        message, outcomes, thread = message or self.take(), [], threading.current_thread()
         (args, kwargs, embedded), headers = message.decode(), message.headers
         task = self.app.tasks[headers["task"]]
-        request = headers | embedded | {"delivery_info": {"exchange": "", "routing_key": self._queue.queue.name}}
+        delivery = {"exchange": "", "routing_key": self._queue.queue.name, "redelivered": redelivered}
+        request = headers | embedded | {"delivery_info": delivery}
 
         def record(state, retval, **_):
-            outcomes.append((state, retval))
+            if threading.current_thread() is thread:
+                outcomes.append((state, retval))
 
         signals.task_postrun.connect(record, sender=task)
         try:
@@ -86,6 +109,8 @@ def site(namespace_url, monkeypatch):
     monkeypatch.setattr(reservations, "TTL_S", 600)
     monkeypatch.setattr(reservations, "TURN_WAIT_S", 0)
     monkeypatch.setattr("lessor.adapters.celery.task._outage", outage.Outage())
+    monkeypatch.setattr("lessor.adapters.celery.task._contention", contention.Contention())
+    monkeypatch.setattr("lessor.adapters.celery.task._results", results.Results())
     lessor.configure(namespace_url)
     with (
         lessor.connect(namespace_url) as client,
@@ -137,6 +162,131 @@ def test_a_successor_is_sent_although_its_task_has_changed_its_arguments(site):
     task = site.define(export)
     task.delay({"store": "north"})
     assert (site.deliver()[0], site.count(), site.holders()) == ("SUCCESS", 1, site.runs)
+
+
+def test_until_start_a_call_during_the_run_is_sent_once_and_runs_afterwards(site):
+    def export(store):
+        if task.request.id == first.id:
+            ids.extend(elsewhere(task.delay, store).id for _ in range(3))
+            assert elsewhere(site.deliver)[0] == "RETRY", "equal tasks still take turns"
+            ids.extend([elsewhere(task.delay, store).id, task.delay(store).id])
+
+    task, ids = site.define(export, unique_until="start"), []
+    first = task.delay("north")
+    assert task.delay("north").id == first.id
+    assert (site.deliver()[0], len(set(ids) - {first.id}), site.holders()) == ("SUCCESS", 1, ids[:1])
+    assert (site.deliver()[0], site.holders(), site.count()) == ("SUCCESS", [], 0)
+
+
+def run_once(site, body, **options):
+    """Deliver a task whose first run calls `body` with the task, and return what that returns."""
+
+    def export(store, page=1):
+        return body(task)
+
+    task = site.define(export, **options)
+    task.delay("north")
+    state, result = site.deliver()
+    assert state == "SUCCESS", result
+    return result
+
+
+each_until = pytest.mark.parametrize("unique_until", ["end", "start"])
+
+
+@each_until
+@pytest.mark.parametrize("unique_on", [None, ["store"]])
+def test_a_task_that_calls_itself_repeatedly_sends_one_successor(site, unique_until, unique_on):
+    def call(task):
+        return {task.delay("north").id for _ in range(8)} | {task.delay(page=1, store="north").id}
+
+    ids = run_once(site, call, unique_until=unique_until, unique_on=unique_on)
+    assert (site.count(), site.holders()) == (1, list(ids))
+
+
+OTHER_SUCCESSORS = {
+    "another page": lambda task: task.delay("north", 2),
+    "another option": lambda task: task.apply_async(("north",), countdown=60),
+    "its own ID": lambda task: task.apply_async(("north",), task_id="mine"),
+    "a callback": lambda task: task.apply_async(("north",), link=task.si("next")),
+    "no JSON": lambda task: task.apply_async(("north", {2}), serializer="pickle"),
+}
+
+
+@each_until
+@pytest.mark.parametrize("other", OTHER_SUCCESSORS)
+def test_every_other_successor_is_sent(site, unique_until, other):
+    def call(task):
+        return task.delay("north").id, OTHER_SUCCESSORS[other](task).id, task.delay("north").id
+
+    first, second, third = run_once(site, call, unique_until=unique_until, unique_on=["store"])
+    assert (first == third != second, site.count()) == (True, 2)
+
+
+def test_a_successor_that_may_have_started_is_not_returned_to_a_call_after_the_run(site):
+    def on_success(task, *_):
+        site.take()
+        site.runs.append(task.delay("north").id)
+
+    first = run_once(site, lambda task: task.delay("north").id, on_success=on_success)
+    assert (site.runs != [first], site.count()) == (True, 1)
+
+
+@pytest.fixture
+def backend(site, monkeypatch):
+    """A result backend that may be asked, and whose method `get_task_meta` is a mock."""
+    site.app.conf.result_backend = "cache+memory://"
+    monkeypatch.setattr(results, "_can_ask", lambda _: True)
+    monkeypatch.setattr(results, "TIMEOUT_S", 60)
+    monkeypatch.setattr(site.app.backend, "get_task_meta", Mock(wraps=site.app.backend.get_task_meta))
+    return site.app.backend
+
+
+def test_a_task_that_has_ended_makes_no_call_a_duplicate(site, backend):
+    """Each one has been run by a worker without `Unique`, which leaves its reservation."""
+    export, ids = site.define(), set()
+    for number in range(reservations.HOLDERS_ASKED_MAX + 2):
+        backend.get_task_meta.reset_mock()
+        sent = export.delay("north")
+        assert backend.get_task_meta.call_count == min(number, reservations.HOLDERS_ASKED_MAX)
+        assert (sent.id not in ids, export.delay("north").id, site.count()) == (True, sent.id, 1)
+        site.take()
+        ids.add(sent.id)
+        backend.store_result(sent.id, None, "SUCCESS")
+
+
+def test_a_backend_that_fails_or_hangs_leaves_the_call_a_duplicate(site, backend, monkeypatch):
+    export, resumed = site.define(), threading.Event()
+    first = export.delay("north")
+    backend.get_task_meta.side_effect = ConnectionError
+    assert export.delay("north").id == first.id
+    monkeypatch.setattr(results, "TIMEOUT_S", 0)
+    backend.get_task_meta.side_effect = lambda *_, **__: resumed.wait(60)
+    try:
+        assert {export.delay("north").id for _ in range(3)} == {first.id}
+    finally:
+        resumed.set()
+    until(lambda: backend.get_task_meta.call_count > 1, "the thread has asked")
+    assert backend.get_task_meta.call_count == 2, "only one duplicate waits for a backend that hangs"
+
+
+@pytest.mark.parametrize(
+    ("broker", "backend", "is_asked"),
+    [
+        ("redis://h/0", "redis://:secret@h:6379/1", True),
+        ("redis+socket:///run/redis", "redis+socket:///run/redis?virtual_host=1", True),
+        ("redis://h/0", "redis://other/0", False),
+        ("redis://h/0;redis://other/0", "redis://h/0", False),
+        ("amqp://h", "redis://h", False),
+        ("amqp://h", "rpc://", False),
+        ("redis://h", "django-db", False),
+        ("redis://h", None, False),
+    ],
+)
+def test_only_a_backend_that_the_broker_shares_a_server_with_is_asked(broker, backend, is_asked):
+    app = celery.Celery(broker=broker, backend=backend, set_as_current=False, fixups=[])
+    assert results._can_ask(Mock(app=app, ignore_result=False)) is is_asked
+    assert not results._can_ask(Mock(app=app, ignore_result=True))
 
 
 @pytest.mark.parametrize(("unique_on", "count"), [(None, 3), (["store"], 2), (("pages",), 2), ([], 1)])
@@ -271,6 +421,8 @@ def test_the_names_are_those_of_earlier_releases_and_hide_the_arguments(site):
         ({"unique_for": None}, "unique_for"),
         ({"unique_for": "soon"}, "unique_for"),
         ({"unique_for": "8d"}, "unique_for"),
+        ({"unique_until": "started"}, 'unique_until .* "end" or "start"'),
+        ({"unique_until": None}, "unique_until"),
     ],
 )
 @pytest.mark.parametrize("place", ["decorator", "annotations"])
@@ -314,12 +466,43 @@ def test_a_decorator_may_supply_an_argument(site):
 
 
 def test_a_model_counts_as_its_dump_only_if_that_loses_nothing(site):
-    pydantic = pytest.importorskip("pydantic")
     site.app.conf.task_serializer = "pickle"
-    export, store = site.define(), pydantic.create_model("Store", name=(str, ...))(name="north")
-    assert export.delay({"name": "north"}).id == export.delay(store).id
+    export = site.define()
+    assert export.delay(Store(name="north")).id == export.delay(Store(name="north")).id
     with pytest.raises(lessor.BadRequest, match="argument 'store'"):
         export.delay(pydantic.create_model("Login", name=(pydantic.SecretStr, ...))(name="ada"))
+
+
+def test_pickled_models_of_different_classes_are_no_duplicates_but_take_turns_as_in_earlier_releases(site):
+    def export(store):
+        return {
+            resource.path[3]: resource.path[2]
+            for view in site.client.leases()
+            if not view.detached
+            for resource in view.resources
+        }
+
+    site.app.conf.update(task_serializer="pickle")
+    task = site.define(export)
+    values = [{"name": "north"}, Store(name="north"), Warehouse(name="north")]
+    assert len({task.delay(value).id for value in values * 2}) == 3
+    reserved = [view.path[2] for view in site.client.leases()]
+    names = [site.deliver()[1] for _ in values]
+    assert [each["active"] for each in names] == reserved
+    assert {each["running"] for each in names} == {names[0]["active"]}
+
+
+@pytest.mark.parametrize("serializer", ["json", "pickle"])
+@pytest.mark.parametrize("model", [Aliased(orderId=1), Strict(order_id=uuid.UUID(int=7))], ids=["aliased", "strict"])
+def test_a_model_that_celery_can_send_has_the_same_name_in_the_queue_and_in_the_run(site, model, serializer):
+    def export(order: type(model)):
+        return order == model, elsewhere(task.delay, order).id
+
+    if not hasattr(celery.Task, "_dump_pydantic_arguments"):
+        pytest.skip("this version of Celery does not send models")
+    task = site.define(export, pydantic=True, pydantic_dump_kwargs={"by_alias": True}, serializer=serializer)
+    first = task.delay(model)
+    assert (task.delay(order=model).id, site.deliver()) == (first.id, ("SUCCESS", (True, first.id)))
 
 
 def test_celerys_own_tasks_are_not_unique(site):
@@ -350,13 +533,70 @@ def test_a_task_that_must_wait_is_put_back_with_its_retries_and_one_reservation(
     assert (site.deliver(), site.holders()) == (("SUCCESS", 0), [])
 
 
+def test_a_process_skips_the_wait_for_a_lock_only_just_after_one_has_timed_out(site, monkeypatch):
+    def deliver(store):
+        site.app.send_task("export", (store,))
+        return site.deliver(next(message for message in iter(site.take, None) if not message.headers["eta"]))[0]
+
+    make_run_lock = Mock(wraps=reservations.make_run_lock)
+    monkeypatch.setattr("lessor.adapters.celery.task.make_run_lock", make_run_lock)
+    monkeypatch.setattr(contention, "PAUSE_S", HOUR)
+    site.define()
+    deliver("north")
+    with site.client.lock(make_run_lock.call_args.args[0].running):
+        assert [deliver(store) for store in ("north", "north", "south")] == ["RETRY", "RETRY", "SUCCESS"]
+    assert [deliver("north") for _ in range(2)] == ["SUCCESS"] * 2
+    assert [call.kwargs["waits"] for call in make_run_lock.call_args_list] == [True, True, False, True, False, True]
+
+
+def test_the_memory_of_timeouts_is_brief_and_bounded(monkeypatch):
+    memory = contention.Contention()
+    monkeypatch.setattr(contention, "PAUSE_S", HOUR)
+    for number in range(contention.NAMES_MAX + 1):
+        memory.note_timeout((str(number),))
+    monkeypatch.setattr(contention, "PAUSE_S", 0)
+    memory.note_timeout(("1",))
+    assert [memory.should_wait((name,)) for name in "012"] == [True, True, False]
+
+
+@each_until
+@pytest.mark.parametrize(
+    ("acks_late", "redelivered", "state"), [(True, True, "SUCCESS"), (False, True, "RETRY"), (True, False, "RETRY")]
+)
+def test_only_an_unacknowledged_copy_of_a_running_task_waits_for_it(
+    site, monkeypatch, unique_until, acks_late, redelivered, state
+):
+    def export(store):
+        if not copies:
+            copies.append(pool.submit(site.deliver, message, redelivered=redelivered))
+            until(lambda: polled.is_set() or copies[0].done(), "the copy waits, or has been put back")
+
+    copies, polled = [], threading.Event()
+    monkeypatch.setattr(reservations, "time", Mock(wraps=time, sleep=lambda _: polled.set()))
+    site.define(export, acks_late=acks_late, unique_until=unique_until).delay("north")
+    with ThreadPoolExecutor(1) as pool:
+        site.deliver(message := site.take())
+    assert (copies[0].result()[0], site.count()) == (state, int(state == "RETRY"))
+
+
+@pytest.mark.parametrize(("holder", "is_alive"), [("own", False), ("another", True)])
+def test_a_copy_is_put_back_if_its_first_run_is_dead_or_the_lock_has_another_holder(
+    site, monkeypatch, holder, is_alive
+):
+    site.define(acks_late=True).apply_async(("north",), task_id="own")
+    monkeypatch.setattr(reservations, "_is_alive", lambda _: is_alive)
+    with site.client.lock((*site.client.leases()[0].path[:3], "running"), holder=holder):
+        assert site.deliver(redelivered=True)[0] == "RETRY"
+
+
+@each_until
 @pytest.mark.parametrize("how", ["retry", "autoretry_for"])
-def test_a_retry_is_sent_and_keeps_duplicates_out(site, how):
+def test_a_retry_is_sent_and_keeps_duplicates_out(site, how, unique_until):
     def export(self, store):
         if not self.request.retries:
             raise self.retry() if how == "retry" else ConnectionError
 
-    task = site.define(export, bind=True, autoretry_for=[ConnectionError])
+    task = site.define(export, bind=True, autoretry_for=[ConnectionError], unique_until=unique_until)
     first = task.delay("north")
     assert (site.deliver()[0], task.delay("north").id, site.count()) == ("RETRY", first.id, 1)
     assert (site.deliver()[0], site.holders()) == ("SUCCESS", [])
