@@ -86,8 +86,8 @@ def reserving(
     """
     deadline, reservation = time.monotonic() + REQUEST_TIMEOUT_S, None
     try:
-        reservation = None if must_send else _reserve_first(message, deadline, has_ended)
-        reservation = reservation or _reserve_beside(message, deadline)
+        first = None if must_send else _reserve_first(message, deadline, has_ended)
+        reservation = first or _reserve_beside(message, deadline)
     except LessorError as error:
         text = "sending the task %s[%s] without a reservation, so an equal task may be queued too: %s"
         log.warning(text, message.call.task, message.task_id, error)

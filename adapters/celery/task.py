@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any, Final, Literal, NoReturn, Self
+from typing import Any, Final, Literal, NoReturn, Self, cast
 
 from celery import Task, signals
 from celery.exceptions import Reject, Retry
@@ -150,13 +150,14 @@ class Unique(Task):
         if self.app.conf.task_always_eager or not _is_unique(self):
             return super().apply_async(args, kwargs, task_id=task_id, **options)
         keeps_name, is_pickled = self.__keeps_name(), options.get("serializer", self.serializer) == "pickle"
-        received = (args, kwargs) if is_pickled else self.__dump_models(args, kwargs)
-        call, caller = self.__identify(*received, self.unique_on, is_pickled=is_pickled), _delivery.get()
+        sent_args, sent_kwargs = (args, kwargs) if is_pickled else self.__dump_models(args, kwargs)
+        identify = functools.partial(self.__identify, sent_args, sent_kwargs, is_pickled=is_pickled)
+        call, caller = identify(self.unique_on), _delivery.get()
         must_send, key = any([task_id, link, link_error, *map(options.get, _AWAITED)]), None
         if caller is not None and caller.call == call and not must_send:  # the task sends its own successor
             if caller.is_running:  # otherwise an earlier successor may already have started
                 with suppress(BadRequest):  # when in doubt, send
-                    key = self.__identify(*received, None, is_pickled=is_pickled), hash_options(self.name, options)
+                    key = identify(None), hash_options(self.name, options)
                 if key in caller.successors:
                     return caller.successors[key]
             # Its caller's lock would make it a duplicate, or an equal task may not do the same work. Otherwise, each
@@ -265,7 +266,7 @@ class Unique(Task):
 
     def __keeps_name(self) -> bool:
         """Return whether a run makes equal calls duplicates."""
-        if self.unique_until not in ("end", "start"):
+        if cast("object", self.unique_until) not in ("end", "start"):
             name = self.name or type(self).__name__
             raise BadRequest(f'unique_until of the task {name} must be "end" or "start", got {self.unique_until!r:.80}')
         return self.unique_until == "end"

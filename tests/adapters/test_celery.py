@@ -18,7 +18,7 @@ import lessor
 from lessor.client.shared import client_ref, settings
 from lessor.client.sync.connection import BlockingConnection
 
-from ..docs.manual import manual_text
+from ..docs.manual import example, manual_text
 from ..support.given_warnings import forget_warnings
 from ..support.waiting import until
 
@@ -685,6 +685,14 @@ def test_the_manuals_class_for_a_flask_factory_has_the_context_and_the_lock(site
     site.app.Task = FlaskTask
     task.delay("north")
     assert site.deliver() == ("SUCCESS", ("shop", [False]))
+
+
+def test_the_manuals_loop_frees_all_reservations_of_one_task(site):
+    export, other = site.define(name="exports.export"), site.define(name="exports.exporter").delay(0)
+    for store in range(3):
+        export.delay(store)
+    exec(example('("celery", "exports.export")').text, {"lessor": lessor})
+    assert site.holders() == [other.id]
 
 
 def test_a_backlog_that_exceeds_a_quota_drains(site):
