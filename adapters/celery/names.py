@@ -95,8 +95,9 @@ def identify_call(
     classes = {
         name: f"{type(value).__module__}.{type(value).__qualname__}"
         for name, value in call.arguments.items()
+        if name in values and _is_model(value) and type(value) is not type(signature.parameters[name].default)
         # In JSON, a model with kombu's hook reaches the worker without its class.
-        if name in values and _is_model(value) and (is_pickled or not hasattr(value, "__json__"))
+        if is_pickled or not hasattr(value, "__json__")
     }
     digest = _hash(values)
     return Call(task, digest, _hash([values, classes]) if classes else digest)
@@ -124,9 +125,11 @@ def _to_json(task: str, name: str, value: Any) -> object:
             value = dump
         return json.loads(encode_json(value))  # type: ignore[no-untyped-call]
     except (TypeError, ValueError, RecursionError) as error:
-        with suppress(TypeError, ValueError):  # only this form validates if it has aliases or strict fields
-            if _is_model(value) and value.model_validate_json(text := value.model_dump_json(by_alias=True)) == value:
-                return json.loads(text)
+        # A model with aliases or strict fields validates only from one of these forms.
+        for dump_options, options in (({"by_alias": True}, {}), ({}, {"by_name": True})) if _is_model(value) else ():
+            with suppress(TypeError, ValueError):
+                if value.model_validate_json(text := value.model_dump_json(**dump_options), **options) == value:
+                    return json.loads(text)
         raise BadRequest(
             f"the argument {name!r} of the task {task} cannot be compared, because it is not JSON ({error}); pass a "
             "plain value such as an ID, or list only the other arguments in unique_on"

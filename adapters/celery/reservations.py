@@ -41,8 +41,7 @@ ATTEMPTS_MAX: Final = 3
 """How often a sender asks for a name that is refused although no task has it. A lock delay keeps refusing it."""
 
 HOLDERS_ASKED_MAX: Final = 3
-"""About how many holders a sender asks whether they have ended. Workers without `Unique` leave one behind for each run.
-"""
+"""The most holders that a sender looks up in the result backend. A worker without `Unique` leaves one for each run."""
 
 log = logging.getLogger("lessor.adapters.celery")
 
@@ -119,6 +118,8 @@ def wait_for_own_run(call: Call, task_id: str, *, has_waited: bool) -> bool:
     A task that has waited once goes on waiting if an equal one takes its turn. It polls, because a claim in the lock's
     queue would keep senders from reserving the name.
     """
+    if has_waited:  # the lock may be refused although nobody holds it, as under a lock on a parent
+        time.sleep(POLL_INTERVAL_S)
     with suppress(LessorError):
         while holders := [view for view in _list_claims(call.running, REQUEST_TIMEOUT_S) if not view.waiting]:
             has_waited = has_waited or holders[0].holder == task_id

@@ -45,7 +45,8 @@ class Results:
 def _can_ask(task: Any) -> bool:
     conf = task.app.conf
     server = _find_redis_server(conf.result_backend)
-    return server is not None and server == _find_redis_server(conf.broker_write_url) and not task.ignore_result
+    is_shared = server is not None and server == _find_redis_server(conf.broker_write_url)
+    return is_shared and not task.ignore_result and task.backend is task.app.backend
 
 
 def _find_redis_server(url: object) -> object:

@@ -17,6 +17,7 @@ from celery.exceptions import Reject, Retry
 
 from ...client.durations import Duration, ttl_to_milliseconds
 from ...client.errors import AcquireTimeout, BadRequest, KeyRefused, LessorError, ServiceBusy, Unavailable
+from ...client.sync.lease import Lease
 from ...client.warnings import is_first_warning
 from .contention import Contention
 from .names import Call, hash_options, identify_call, select_parameters
@@ -39,14 +40,14 @@ class _Delivery:
 
     Attributes:
         call: its call, as it was before the task could change its arguments.
-        is_running: the task is under its lock. Celery's request would not show a direct call from the same task.
+        lease: its lock, while the task is running. Celery's request would not show a direct call from the same task.
         is_settled: its reservation has ended, or has passed on to another message with the same ID.
         successors: the results of the equal tasks that it has sent, by all their arguments and options.
     """
 
     task_id: str
     call: Call | None = None
-    is_running: bool = False
+    lease: Lease | None = None
     is_settled: bool = False
     successors: dict[tuple[Call, str], Any] = field(default_factory=dict)
 
@@ -74,7 +75,7 @@ class Unique(Task):
             week, which is the longest that a lease can last.
         unique_until: with "end", a task keeps equal ones out until it has ended. With "start", it does so only while it
             is queued or waiting for a retry, so a run starts after every call, unless that task is lost, revoked or
-            expires. A worker of lessor 0.13.0 treats "start" like "end".
+            expires. It takes effect once all workers have been upgraded from lessor 0.13.0.
 
     A duplicate call of `delay` or `apply_async` returns the other task's `AsyncResult`, and its own options, such as
     `countdown` or `queue`, have no effect. If that task is still being sent and the broker then fails, it never runs.
@@ -83,12 +84,15 @@ class Unique(Task):
 
     A task that has ended can leave its name behind, as when a worker without `Unique` has run it. If the result backend
     is the broker's own Redis server, a sender asks it about the task, and ignores one that has ended. Any other backend
-    is not asked, because it could delay the sender.
+    is not asked, because it could delay the sender. A task that reuses the ID of an earlier one counts as ended too.
 
-    Whatever somebody waits for is always sent: a retry, a member of a chain, group or chord, a call with its own
-    `task_id` or with callbacks, and a task's own successor, unless another thread sends that. If a run repeats a
-    call of itself with the same arguments and options, the first one is sent, and the others return its result. With
-    "start" and no `unique_on`, that first one is an ordinary call, which a queued task makes a duplicate.
+    Whatever somebody waits for is always sent: a retry, a member of a chain, group or chord, and a call with its own
+    `task_id` or with callbacks.
+
+    A task can also send its own successor, from the thread that runs it. If it repeats that call with the same
+    arguments and options, and without `expires`, it gets the same successor. With "start" and no `unique_on`, an equal
+    task that is already queued serves as its first successor. With "start" and `unique_on`, it does not, so a task
+    that always schedules itself again gains another chain from each call that arrives during a run.
 
     Equal tasks never run at the same time, even if `send_task` sent them. One that must wait goes back to the queue for
     about five seconds, and uses up none of its retries. So does every task during an outage of lessor, or while a quota
@@ -97,7 +101,7 @@ class Unique(Task):
 
     Each copy of a message that the broker delivers again runs, as it would without `Unique`. With `acks_late`, a copy
     that arrives during the first run, as after Redis's visibility timeout, waits in its worker for that run to end.
-    That wait counts toward the task's time limit.
+    That wait counts toward the copy's time limit, which can therefore interrupt it.
 
     If lessor does not respond within a second, or refuses the reservation, the sender logs a warning and sends the
     task. If the broker takes over 30 seconds to accept a task, its reservation expires, so an equal one can be queued
@@ -141,7 +145,7 @@ class Unique(Task):
         shadow: str | None = None,
         **options: Any,
     ) -> Any:
-        """Send the task, unless an equal one is queued or running. Return the result of whichever will do the work.
+        """Send the task, unless it is a duplicate. Return the result of whichever task will do the work.
 
         Raises:
             BadRequest: an argument cannot be compared, or one of the three options is invalid. Nothing was sent.
@@ -155,13 +159,14 @@ class Unique(Task):
         call, caller = identify(self.unique_on), _delivery.get()
         must_send, key = any([task_id, link, link_error, *map(options.get, _AWAITED)]), None
         if caller is not None and caller.call == call and not must_send:  # the task sends its own successor
-            if caller.is_running:  # otherwise an earlier successor may already have started
+            # Only the lock keeps an earlier successor from starting, and one that expires may never start.
+            if caller.lease is not None and caller.lease.held and options.get("expires", self.expires) is None:
                 with suppress(BadRequest):  # when in doubt, send
                     key = identify(None), hash_options(self.name, options)
                 if key in caller.successors:
                     return caller.successors[key]
-            # Its caller's lock would make it a duplicate, or an equal task may not do the same work. Otherwise, each
-            # call from outside would add another chain to a task that always schedules itself again.
+            # With "start", the first successor may be a duplicate, or each call during a run would add another chain
+            # to a task that always schedules itself. But with `unique_on`, the queued task may not do the same work.
             must_send = keeps_name or self.unique_on is not None or bool(caller.successors)
         result = self.__send(call, args, kwargs, task_id or str(uuid.uuid4()), options, must_send=must_send)
         if caller is not None and key is not None:
@@ -194,7 +199,7 @@ class Unique(Task):
 
     def __run(self, run: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         delivery = _delivery.get() or _Delivery(str(self.request.id))
-        if not (_is_unique(self) and _is_delivered(self.request)) or delivery.is_running:
+        if not (_is_unique(self) and _is_delivered(self.request)) or delivery.lease is not None:
             return run(*args, **kwargs)
         delivery.call = call = self.__identify(args, kwargs, self.unique_on, is_pickled=True)  # a model has its class
         task_id, keeps_name, has_started, has_waited = delivery.task_id, self.__keeps_name(), False, False
@@ -202,15 +207,16 @@ class Unique(Task):
             waits = _contention.should_wait(call.running)
             try:
                 _outage.check()
-                with make_run_lock(call, task_id, keeps_name=keeps_name, waits=waits):
+                with make_run_lock(call, task_id, keeps_name=keeps_name, waits=waits) as lease:
                     _contention.forget(call.running)
                     if not end_reservation(self.name, task_id):
                         self.__warn_if_reserved_elsewhere()
-                    has_started = delivery.is_running = delivery.is_settled = True
+                    has_started = delivery.is_settled = True
+                    delivery.lease = lease
                     try:
                         return run(*args, **kwargs)
                     finally:
-                        delivery.is_running = False
+                        delivery.lease = None
             except (AcquireTimeout, Unavailable, ServiceBusy) as error:
                 if has_started or isinstance(error, KeyRefused):
                     raise

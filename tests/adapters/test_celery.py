@@ -31,6 +31,8 @@ from celery.app.trace import build_tracer  # noqa: E402
 from celery.exceptions import Ignore  # noqa: E402
 
 from lessor.adapters.celery import Unique, contention, outage, reservations, results  # noqa: E402
+from lessor.adapters.celery import task as adapter  # noqa: E402
+from lessor.adapters.celery.names import Call  # noqa: E402
 
 HOUR = 3600
 
@@ -45,6 +47,10 @@ class Warehouse(pydantic.BaseModel):
 
 class Aliased(pydantic.BaseModel):
     order_id: int = pydantic.Field(alias="orderId")
+
+
+class Renamed(pydantic.BaseModel):
+    order_id: int = pydantic.Field(validation_alias="orderId")
 
 
 class Strict(pydantic.BaseModel):
@@ -223,6 +229,28 @@ def test_every_other_successor_is_sent(site, unique_until, other):
     assert (first == third != second, site.count()) == (True, 2)
 
 
+@each_until
+def test_a_successor_that_expires_is_not_returned_to_a_later_call(site, unique_until):
+    def call(task):
+        return len({task.apply_async(("north",), expires=HOUR).id for _ in range(2)})
+
+    assert run_once(site, call, unique_until=unique_until, unique_on=["store"]) == 2
+
+
+def test_a_successor_is_not_returned_once_the_lock_has_been_lost(site):
+    def export(store):
+        site.runs.append(task.delay(store).id)
+        lease = adapter._delivery.get().lease
+        site.client.break_lease(lease.token, "the test")
+        assert lease.lost.wait(60)
+        site.runs.append(task.delay(store).id)
+
+    task = site.define(export, unique_until="start")
+    task.delay("north")
+    site.deliver()
+    assert len(set(site.runs)) == site.count() == 2
+
+
 def test_a_successor_that_may_have_started_is_not_returned_to_a_call_after_the_run(site):
     def on_success(task, *_):
         site.take()
@@ -285,8 +313,10 @@ def test_a_backend_that_fails_or_hangs_leaves_the_call_a_duplicate(site, backend
 )
 def test_only_a_backend_that_the_broker_shares_a_server_with_is_asked(broker, backend, is_asked):
     app = celery.Celery(broker=broker, backend=backend, set_as_current=False, fixups=[])
-    assert results._can_ask(Mock(app=app, ignore_result=False)) is is_asked
-    assert not results._can_ask(Mock(app=app, ignore_result=True))
+    app = Mock(conf=app.conf)
+    assert results._can_ask(Mock(app=app, backend=app.backend, ignore_result=False)) is is_asked
+    assert not results._can_ask(Mock(app=app, backend=app.backend, ignore_result=True))
+    assert not results._can_ask(Mock(app=app, backend="its own", ignore_result=False))
 
 
 @pytest.mark.parametrize(("unique_on", "count"), [(None, 3), (["store"], 2), (("pages",), 2), ([], 1)])
@@ -492,6 +522,20 @@ def test_pickled_models_of_different_classes_are_no_duplicates_but_take_turns_as
     assert {each["running"] for each in names} == {names[0]["active"]}
 
 
+def test_a_model_of_the_class_of_its_default_keeps_the_name_of_earlier_releases(site):
+    def export(store=Store(name="north")):  # noqa: B008 - as users write it
+        pass
+
+    task = site.define(export, serializer="pickle")
+    assert task.delay().id == task.delay(Store(name="north")).id == task.delay({"name": "north"}).id
+    assert task.delay(Warehouse(name="north")).id != task.delay().id
+
+
+def test_a_pickled_model_may_have_an_alias_that_its_dump_lacks(site):
+    task = site.define(serializer="pickle")
+    assert task.delay(Renamed(orderId=1)).id == task.delay(Renamed(orderId=1)).id != task.delay(Renamed(orderId=2)).id
+
+
 @pytest.mark.parametrize("serializer", ["json", "pickle"])
 @pytest.mark.parametrize("model", [Aliased(orderId=1), Strict(order_id=uuid.UUID(int=7))], ids=["aliased", "strict"])
 def test_a_model_that_celery_can_send_has_the_same_name_in_the_queue_and_in_the_run(site, model, serializer):
@@ -587,6 +631,12 @@ def test_a_copy_is_put_back_if_its_first_run_is_dead_or_the_lock_has_another_hol
     monkeypatch.setattr(reservations, "_is_alive", lambda _: is_alive)
     with site.client.lock((*site.client.leases()[0].path[:3], "running"), holder=holder):
         assert site.deliver(redelivered=True)[0] == "RETRY"
+
+
+def test_a_copy_pauses_between_attempts_at_a_lock_that_nobody_holds(site, monkeypatch):
+    monkeypatch.setattr(reservations, "time", Mock(wraps=time, sleep=Mock()))
+    assert reservations.wait_for_own_run(Call("export", "0", "0"), "own", has_waited=True)
+    reservations.time.sleep.assert_called_once()
 
 
 @each_until
