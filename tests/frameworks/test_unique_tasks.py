@@ -3,6 +3,7 @@
 import os
 import signal
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,8 +14,9 @@ import lessor
 from lessor.transport.local.directory import LocalDirectory
 
 from ..support.clusters import running_cluster
+from ..support.startup.adjustments import PATIENCE_S
 from ..support.waiting import until
-from .unique_site import SHORT_TTL_S, UNIQUE_FOR_S, Site, new_key, running_redis
+from .unique_site import LONG_TTL_S, SHORT_TTL_S, UNIQUE_FOR_S, Site, new_key, running_redis
 
 pytestmark = pytest.mark.deep
 
@@ -198,6 +200,35 @@ def test_runs_from_send_task_take_turns_and_use_no_retries(site, key):
     site.wait_until_free(*ids)
 
 
+def test_many_equal_tasks_that_wait_do_not_hold_up_another(make_site, key):
+    """Each free process waits for the lock once, however many tasks it puts back."""
+    with make_site(concurrency=3, constants={"contention.PAUSE_S": LONG_TTL_S}) as site:
+        with site.closed_gate(key):
+            first = site.send(f"work.delay({key!r})")
+            site.wait_for(key, "began")
+            ids = site.send(f"[app.send_task('work', [{key!r}]) for _ in range(30)]")
+            assert site.wait_for_result(site.send("plain.delay(7)")) == 7
+            until(lambda: {event.id for event in site.events(key, "postponed")} == set(ids), "each is put back")
+            waits = Counter(event.pid for event in site.events(key, "queued") if event.id != first)
+            assert set(waits.values()) == {1}
+        assert {site.wait_for_result(task_id) for task_id in ids} == {key}
+        assert sorted(site.runs(key)) == sorted([first, *ids])
+        site.wait_until_free()
+
+
+def test_a_group_of_short_equal_tasks_takes_turns_without_being_put_back(make_site, key):
+    """The long wait makes every run a short one, even if the machine stalls."""
+    with make_site(concurrency=3, constants={"reservations.TURN_WAIT_S": PATIENCE_S}) as site:
+        with site.closed_gate(key):
+            with site.paused_worker():  # or the sender's reservations would queue behind those long waits
+                ids = site.send(f"celery.group(work.si({key!r}) for _ in range(8)).delay().results")
+            until(lambda: sum(view.waiting for view in site.client.leases()) == 2, "the other processes wait")
+        assert [site.wait_for_result(task_id) for task_id in ids] == [key] * 8
+        assert sorted(site.runs(key)) == sorted(ids)
+        assert site.events(key, "postponed") == []
+        site.wait_until_free()
+
+
 # Tasks that do not succeed.
 
 
@@ -238,10 +269,22 @@ def test_the_hard_time_limit_frees_the_name(site):
 def test_a_revoked_task_keeps_its_name_until_a_worker_discards_it(site, key):
     task_id = site.send(f"work.apply_async([{key!r}], queue='parked-{key}')")
     assert site.send(f"app.control.revoke({task_id!r}, destination=[{site.worker_name!r}], reply=True, timeout=60)")
+    site.send(f"work.AsyncResult({task_id!r}).forget()")  # newer versions of Celery record it as revoked at once
     assert site.send(f"work.delay({key!r})") == task_id
     site.store.rpoplpush(f"parked-{key}", site.queue)
     check_runs_again(site, "work", key, task_id)
     assert task_id not in site.runs(key)
+
+
+def test_a_queued_task_that_the_backend_knows_as_revoked_drops_no_call(site, key):
+    task_id = site.send(f"work.apply_async([{key!r}], queue='parked-{key}')")
+    assert site.send(f"app.control.revoke({task_id!r}, destination=[{site.worker_name!r}], reply=True, timeout=60)")
+    site.wait_for_result(task_id, "REVOKED")
+    later = site.send(f"work.delay({key!r})")
+    assert site.wait_for_result(later) == key
+    site.store.rpoplpush(f"parked-{key}", site.queue)
+    site.wait_until_free(task_id, later)
+    assert site.runs(key) == [later]
 
 
 def test_an_expired_task_frees_its_name(site, key):
@@ -309,6 +352,52 @@ def test_a_task_with_acks_late_is_done_although_its_child_is_killed(expiring, ke
         assert expiring.wait_for(key, "began", 2).id == task_id
     assert expiring.wait_for_result(task_id) == key
     expiring.wait_until_free(task_id)
+
+
+@pytest.mark.parametrize("copies", [1, 2])
+def test_a_task_that_is_redelivered_during_its_run_runs_once_for_each_delivery(site, key, copies):
+    with site.closed_gate(key):
+        task_id = site.send(f"late.delay({key!r})")
+        site.wait_for(key, "began")
+        for count in range(1, copies + 1):
+            site.send(f"redeliver({task_id!r})")
+            until(lambda n=count: len({event.pid for event in site.events(key, "polled")}) == n, "the copy waits")
+        assert site.send(f"late.delay({key!r})") == task_id
+    site.wait_for(key, "ended", 1 + copies)
+    site.wait_until_free(task_id)
+    assert site.wait_for_result(task_id) == key
+    assert site.runs(key) == [task_id] * (1 + copies)
+    assert site.events(key, "postponed") == []
+    assert not any(task_id in message for message in site.store.hvals("unacked")), "it could be delivered again"
+    check_runs_again(site, "late", key, task_id)
+
+
+def test_a_redelivered_copy_does_the_work_if_the_first_run_is_killed(site, key):
+    with site.closed_gate(key):
+        task_id = site.send(f"late_once.delay({key!r})")
+        first = site.wait_for(key, "began")
+        site.send(f"redeliver({task_id!r})")
+        site.wait_for(key, "polled")
+        os.kill(first.pid, signal.SIGKILL)
+        assert site.wait_for(key, "postponed").id == task_id  # instead of taking up a process for the whole TTL
+        (lock,) = [view for view in site.leases(task_id) if not view.detached]
+        site.client.break_lease(lock.token, "instead of waiting for its TTL")
+    until(lambda: (site.read_outcome(task_id) or {}).get("result") == key, "the copy succeeds")
+    site.wait_until_free(task_id)
+    assert [event.kind for event in site.events(key, "began", "ended")] == ["began", "began", "ended"]
+
+
+def test_the_reservations_that_a_worker_without_unique_leaves_drop_no_calls(make_site, key):
+    with make_site(worker_bases=["Task"]) as site:
+        ids = []
+        for _ in range(5):  # more than a sender asks about
+            with site.closed_gate(key):
+                ids.append(site.send(f"work.delay({key!r})"))
+                assert ids[-1] not in ids[:-1]
+                assert site.send(f"work.delay({key!r})") == ids[-1]
+            assert site.wait_for_result(ids[-1]) == key
+            assert site.leases(ids[-1]), "the worker leaves the reservation"
+        assert site.runs(key) == ids
 
 
 def test_a_lost_message_frees_its_name_after_unique_for(site, key):

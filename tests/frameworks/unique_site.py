@@ -10,7 +10,7 @@ import signal
 import subprocess
 import sys
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple, Self
@@ -69,7 +69,7 @@ def running_redis(folder: Path) -> Iterator[str]:
 
 class Event(NamedTuple):
     kind: str
-    """`began`, `ended` or `postponed`."""
+    """`began`, `ended`, `postponed`, `queued` for the lock, or `polled` for the end of its own first run."""
     id: str
     retries: int
     pid: int
@@ -111,6 +111,8 @@ class Site:
         client: inspects the leases. It must use the same namespace as `endpoints`.
         request_timeout_s: None keeps the adapter's own.
         first_on_path: folders whose packages replace those of the environment.
+        worker_bases: the base classes in the workers, if they differ from those in the senders.
+        constants: other values for the adapter's constants, by names such as `contention.PAUSE_S`.
     """
 
     def __init__(
@@ -127,6 +129,8 @@ class Site:
         ttl_s: float = LONG_TTL_S,
         request_timeout_s: float | None = PATIENCE_S,
         first_on_path: Sequence[Path] = (),
+        worker_bases: Sequence[str] = (),
+        constants: Mapping[str, float] | None = None,
     ) -> None:
         import redis
 
@@ -134,8 +138,9 @@ class Site:
         self.store = redis.Redis.from_url(redis_url, decode_responses=True, socket_timeout=PATIENCE_S)
         settings = {"redis": redis_url, "queue": self.queue, "bases": bases, "unique_for_s": UNIQUE_FOR_S}
         settings |= {"ttl_s": ttl_s, "request_timeout_s": request_timeout_s}
+        settings |= {"worker_bases": worker_bases or bases, "constants": constants or {}}
+        self._path = [*first_on_path, PROGRAM.parent]
         self._environment = {name: value for name, value in os.environ.items() if not name.startswith("CELERY_")} | {
-            "PYTHONPATH": python_path(*first_on_path, PROGRAM.parent),
             "UNIQUE_TASKS": json.dumps(settings),
             "LESSOR_ENDPOINTS": endpoints,
         }
@@ -159,12 +164,12 @@ class Site:
         self.store.close()
         print(self.read_logs())
 
-    def spawn(self, name: str, *arguments: str | Path) -> subprocess.Popen[bytes]:
+    def spawn(self, name: str, *arguments: str | Path, first_on_path: Sequence[Path] = ()) -> subprocess.Popen[bytes]:
         with (self.folder / f"{name}.log").open("w") as log, default_signal_handling():
             process = subprocess.Popen(
                 [sys.executable, *arguments],
                 cwd=self.folder,
-                env=self._environment,
+                env=self._environment | {"PYTHONPATH": python_path(*first_on_path, *self._path)},
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -180,7 +185,9 @@ class Site:
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait(PATIENCE_S)
 
-    def start_worker(self) -> None:
+    def start_worker(self, first_on_path: Sequence[Path] = ()) -> None:
+        """Start a further worker, which becomes `self.worker`."""
+
         def is_ready() -> bool:
             assert self.worker.poll() is None, self.read_logs()
             return self.store.srem("ready", self.worker.pid)
@@ -188,7 +195,8 @@ class Site:
         name = f"worker-{new_key()}"
         self.worker_name = f"{name}@site"
         options = [f"--hostname={self.worker_name}", "--loglevel=INFO", "--without-mingle", "--without-gossip"]
-        self.worker = self.spawn(name, "-m", "celery", "-A", PROGRAM.stem, "worker", *options, *self._worker_options)
+        command = ["-m", "celery", "-A", PROGRAM.stem, "worker", *options, *self._worker_options]
+        self.worker = self.spawn(name, *command, first_on_path=first_on_path)
         until(is_ready, "the worker is ready")
 
     @contextmanager
@@ -214,8 +222,9 @@ class Site:
         return "\n".join(f"--- {path.name}\n{path.read_text()[-8000:]}" for path in sorted(self.folder.glob("*.log")))
 
     def events(self, key: str, *kinds: str) -> list[Event]:
+        """Return the events of these kinds, or by default all."""
         events = [Event(**json.loads(text)) for text in self.store.lrange(f"events:{key}", 0, -1)]
-        return [event for event in events if event.kind in kinds]
+        return [event for event in events if not kinds or event.kind in kinds]
 
     def runs(self, key: str) -> list[str]:
         """Return the IDs of the runs in their order, after checking that they have ended and that none overlapped."""

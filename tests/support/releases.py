@@ -19,20 +19,27 @@ COMMITS = {
     "0.10.0": "28654f39",
     "0.11.0": "f0bb5d54",
     "0.12.0": "9137763c",
+    "0.13.0": "27466483",
 }
+
+
+def extract_release(release, directory):
+    """Extract a release into `directory`, and return the folder that contains its package `lessor`."""
+    exported = subprocess.run(["git", "archive", COMMITS[release]], cwd=ROOT, capture_output=True, check=False)
+    if exported.returncode:
+        pytest.skip(f"this checkout does not contain release {release}")
+    with tarfile.open(fileobj=BytesIO(exported.stdout)) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has no filters
+        archive.extractall(directory)
+    return directory / "src"
 
 
 def import_release(release, directory):
     """Return the name of a package with the code of a release, which is extracted into `directory` on first use."""
     name = f"lessor_{COMMITS[release]}"
     if name not in sys.modules:
-        exported = subprocess.run(["git", "archive", COMMITS[release]], cwd=ROOT, capture_output=True, check=False)
-        if exported.returncode:
-            pytest.skip(f"this checkout does not contain release {release}")
-        with tarfile.open(fileobj=BytesIO(exported.stdout)) as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has no filters
-            archive.extractall(directory)
-        spec = importlib.util.spec_from_file_location(name, directory / "src" / "lessor" / "__init__.py")
+        source = extract_release(release, directory)
+        spec = importlib.util.spec_from_file_location(name, source / "lessor" / "__init__.py")
         sys.modules[name] = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(sys.modules[name])
     return name

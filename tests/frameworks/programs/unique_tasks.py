@@ -3,6 +3,7 @@
 As a script, it is a sender: it evaluates the expressions that a test pushes to the list named by its argument.
 """
 
+import itertools
 import json
 import logging
 import os
@@ -10,7 +11,8 @@ import sys
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from importlib import import_module
 from logging.handlers import BufferingHandler
 from threading import Barrier
 
@@ -27,13 +29,20 @@ set_parent_death_signal()
 SETTINGS = json.loads(os.environ["UNIQUE_TASKS"])
 reservations.TTL_S = SETTINGS["ttl_s"]
 reservations.REQUEST_TIMEOUT_S = SETTINGS["request_timeout_s"] or reservations.REQUEST_TIMEOUT_S
+with suppress(ImportError):  # a worker of 0.13.0 also runs this program
+    from lessor.adapters.celery import results
+
+    results.TIMEOUT_S = SETTINGS["request_timeout_s"] or results.TIMEOUT_S
 adapter.PUT_BACK_S = 0.3
+for constant, value in SETTINGS["constants"].items():
+    module, _, attribute = constant.partition(".")
+    setattr(import_module(f"lessor.adapters.celery.{module}"), attribute, value)
 
 store = redis.Redis.from_url(SETTINGS["redis"], socket_timeout=None)
 app = Celery("shop", broker=SETTINGS["redis"], backend=SETTINGS["redis"])
 app.conf.update(task_default_queue=SETTINGS["queue"], worker_lost_wait=0.5, broker_connection_retry_on_startup=True)
 
-bases = {"Unique": Unique}
+bases = {"Unique": Unique, "Task": Task}
 
 if "FlaskTask" in SETTINGS["bases"]:
     import flask
@@ -57,7 +66,7 @@ if "DjangoTask" in SETTINGS["bases"]:
     settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
     bases["DjangoTask"] = DjangoTask
 
-Base = type("Base", tuple(bases[name] for name in SETTINGS["bases"]), {})
+Base = type("Base", tuple(bases[name] for name in SETTINGS["bases" if __name__ == "__main__" else "worker_bases"]), {})
 
 
 def note(key, kind, request):
@@ -77,6 +86,24 @@ def running(task, key):
         note(key, "ended", task.request)
 
 
+def note_run_lock(*args, make_run_lock=adapter.make_run_lock, **options):
+    if options.get("waits"):
+        request = celery.current_task.request
+        note(request.args[0], "queued", request)
+    return make_run_lock(*args, **options)
+
+
+def note_poll(path, timeout, list_claims=reservations._list_claims):
+    claims = list_claims(path, timeout)
+    if path[-1] == "running":
+        request = celery.current_task.request
+        note(request.args[0], "polled", request)
+    return claims
+
+
+adapter.make_run_lock, reservations._list_claims = note_run_lock, note_poll
+
+
 @signals.task_retry.connect
 def note_retry(request, **_):
     """Celery also sends this signal for a task that is put back."""
@@ -90,6 +117,7 @@ def note_receipt(request, **_):
 
 @signals.worker_ready.connect
 def note_readiness(**_):
+    store.set(f"adapter:{os.getpid()}", adapter.__file__)
     store.sadd("ready", os.getpid())
 
 
@@ -108,6 +136,24 @@ def brief(self, key):
 @app.task(base=Base, bind=True, name="late", acks_late=True, reject_on_worker_lost=True, max_retries=0)
 def late(self, key):
     with running(self, key):
+        return key
+
+
+@app.task(base=Base, bind=True, name="late_once", acks_late=True, max_retries=0)
+def late_once(self, key):
+    """Celery does not deliver this again when its child is killed."""
+    with running(self, key):
+        return key
+
+
+@app.task(base=Base, bind=True, name="refresh", unique_until="start")
+def refresh(self, key, retries=0):
+    with running(self, key):
+        store.delete(f"calls:{key}")
+        for _ in range(4):  # so that calls arrive during the run, and their task could overlap it
+            store.blpop(f"calls:{key}", timeout=0.05)
+        if self.request.retries < retries:
+            raise self.retry(countdown=0.02)
         return key
 
 
@@ -159,6 +205,25 @@ def send_at_once(key, count):
 
     with ThreadPoolExecutor(count) as pool:
         return list(pool.map(send, range(count)))
+
+
+def refresh_until_stopped(keys, retries):
+    """Return the key of each call, the number of that key's events before the call, and the call's result."""
+    calls = []
+    for key in itertools.cycle(keys):
+        if store.exists(f"stop:{key}"):
+            break
+        calls.append((key, store.llen(f"events:{key}"), refresh.delay(key, retries).id))
+        store.rpush(f"calls:{key}", 1)
+    return calls
+
+
+def redeliver(task_id):
+    """Do what a worker does with a message that has outlasted the visibility timeout."""
+    with app.connection_for_read() as connection:
+        channel = connection.default_channel
+        (tag,) = [tag for tag, message in store.hgetall(channel.unacked_key).items() if task_id.encode() in message]
+        channel.qos.restore_by_tag(tag)
 
 
 def send_while_binding(key):
