@@ -5,6 +5,7 @@ from itertools import permutations
 import pytest
 
 from lessor.client.errors import AcquireTimeout, KeyRefused, Unavailable
+from lessor.client.sansio import acquire
 from lessor.client.sansio.causes import DOWN_AFTER_MS, describe_blockers
 from lessor.core.wire import causes
 from lessor.core.wire.commands import FOREVER, Claim
@@ -92,7 +93,39 @@ def test_waiters_learn_the_holder_with_few_queries():
     world.finish(*outcomes)
     assert all(isinstance(one.value, AcquireTimeout) and "held by 'client" in str(one.value) for one in outcomes)
     assert [(name, is_block) for name, _, is_block in logged] == [("'x'", False)]
-    assert count(world, lambda message: type(message) is Request and type(message.operation) is ListBlockers) == 2
+    assert count_queries(world) == 2
+
+
+def count_queries(world):
+    return count(world, lambda message: type(message) is Request and type(message.operation) is ListBlockers)
+
+
+def wait_in_crowd(clients, waiters_each, timeout_ms):
+    """Return the world and the errors of waiters that all time out behind one holder."""
+    world, outcomes = World(), []
+    world.finish(world.client().acquire())
+    for _ in range(clients):
+        client = world.client()
+        client.protocol.explain_queueing(lambda *_: None)
+        outcomes += [client.acquire(timeout_ms=timeout_ms) for _ in range(waiters_each)]
+    world.finish(*outcomes)
+    return world, [str(outcome.value) for outcome in outcomes]
+
+
+@pytest.mark.parametrize("timeout_ms", [250, 2_000, 5_200])
+def test_every_timeout_in_an_ordinary_queue_names_the_holder(timeout_ms):
+    world, errors = wait_in_crowd(4, 3, timeout_ms)
+    assert [error for error in errors if "held by 'client" not in error] == []
+    assert count_queries(world) <= 4 + 1, "the first waiter also asks early"
+
+
+@pytest.mark.slow
+def test_a_long_queue_causes_few_queries(monkeypatch):
+    monkeypatch.setattr(acquire, "ASK_AHEAD_MAX", 5)
+    world, errors = wait_in_crowd(30, 1, 2_000)
+    assert count_queries(world) == 1 + 6
+    world, errors = wait_in_crowd(2, 30, 2_000)
+    assert (count_queries(world), all("held by" in error for error in errors)) == (1 + 2, True)
 
 
 CLAIM = Claim("default", (Resource(("x",)),), "me", b"", 0, 0, detached=False)
