@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable, Sequence
 from datetime import date
 from typing import Any, Final, TypeGuard, TypeVar
@@ -93,7 +94,8 @@ def to_path(name: object) -> tuple[str, ...]:
     if not isinstance(name, Sequence) or isinstance(name, bytes):
         if isinstance(name, Resource):
             raise BadRequest("this call takes a name; pass the result of read() or units() to lock() or try_lock()")
-        raise BadRequest(f"a name must be a string, got {type(name).__name__}; {_ID_HINT}")
+        check_not_lock(name)
+        raise BadRequest(f"a name must be a string, got {type(name).__name__}; {_advise(name)}")
     # Only a tuple may hold IDs. A list or a range of them is more likely to be meant as several names.
     return tuple([_to_segment(segment, allow_ids=False) for segment in name])
 
@@ -110,9 +112,23 @@ def _to_segment(segment: object, *, allow_ids: bool) -> str:
 
     if isinstance(segment, UUID) or type(segment) is date:
         return str(segment)
-    raise BadRequest(
-        f"each path segment must be a string, an integer, a UUID or a date, got {type(segment).__name__}; {_ID_HINT}"
-    )
+    kinds = "a string, an integer, a UUID or a date"
+    raise BadRequest(f"each path segment must be {kinds}, got {type(segment).__name__}; {_advise(segment)}")
+
+
+def _advise(value: object) -> str:
+    """Say how to name what a value of the wrong type stands for."""
+    if isinstance(value, os.PathLike):
+        return "to lock a file, pass one spelling of its path, as in str(path.resolve())"
+    if type(value) is int:
+        return f'an ID belongs in a path, as in ("accounts", {value}), or in a pool, [("gpu", 0), ("gpu", 1)]'
+    return _ID_HINT
+
+
+def check_not_lock(name: object) -> None:
+    """Raise BadRequest if a lock object is passed as a name. Being callable, it would pass for a name function."""
+    if advice := getattr(type(name), "_advice_as_name", None):
+        raise BadRequest(f"a name must be a string, got {type(name).__name__}; {advice}")
 
 
 def to_resources(spec: object) -> tuple[Resource, ...]:
@@ -140,7 +156,10 @@ def to_resources(spec: object) -> tuple[Resource, ...]:
 def to_exact_resource(name: object) -> Resource:
     """Validate the name of a mark. A list could be meant as several names, so it is refused as in `to_resources`."""
     if not isinstance(name, str | tuple) or not name:
-        raise BadRequest(f'the name must be a nonempty string or a tuple, such as ("orders", 42), got {name!r:.80}')
+        hint = f"; {_advise(name)}" if isinstance(name, os.PathLike) else ""
+        raise BadRequest(
+            f'the name must be a nonempty string or a tuple, such as ("orders", 42), got {name!r:.80}{hint}'
+        )
     resource = Resource(to_path(name))
     check_resource(resource)
     return resource

@@ -32,6 +32,9 @@ URL_EXAMPLE: Final = "lessor://h1:7411,h2:7411,h3:7411/shop"
 _TYPO_IN_PATH: Final = re.compile(r"""[\s/\\,:;#$%&"'{}]""")
 """A typo would silently select another namespace. A % is not decoded, so it counts as one."""
 
+_OTHER_SERVICE: Final = re.compile(r"redis|valkey|postgres|mysql|mariadb|sqlite|mongodb|memcache|etcd|zookeeper|consul")
+"""The schemes of the services in which other lock libraries keep their locks, including forms such as `rediss`."""
+
 _SECRET: Final = re.compile(r"(?<=://).*(?=@)|(?<=\?).+", re.DOTALL)
 
 _GENERATED_SECRET: Final = re.compile(r"[0-9a-f]{64}")
@@ -56,6 +59,11 @@ def normalize(text: str) -> str:
         raise BadRequest(f"a namespace needs one URL for all nodes, such as {URL_EXAMPLE}, got {_quote(text)}")
     if _GENERATED_SECRET.fullmatch(address):
         raise BadRequest("an endpoint must be a host, but this looks like a secret, which belongs in LESSOR_SECRET")
+    if _OTHER_SERVICE.match(scheme.lower()):
+        raise BadRequest(
+            f"lessor is a service of its own, and its clients cannot keep their locks in {_quote(text)}; run `lessor "
+            f"serve` and use a URL such as {URL_EXAMPLE}, or on one host, use local:DIR, which needs no server"
+        )
     hint = f"; a URL looks like {URL_EXAMPLE}" if scheme.lower() != "tcp" else ""
     # A lone number is meant as a port, but the resolver would read it as an IPv4 address.
     if scheme.lower() != "tcp" or not address or address.removeprefix(":").isdigit():

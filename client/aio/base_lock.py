@@ -13,6 +13,8 @@ from .lease import Lease
 class BaseLock(AsyncOnly, ABC):
     """Passes the same `WithStatement` to both ends of an `async with` block, wherever each of them runs."""
 
+    _advice_as_name = "it is already a lock, so use it in `async with`, or try it with `acquire(blocking=False)`"
+
     def __init__(self) -> None:
         self._holds: Holds[Lease] = Holds()
 

@@ -64,6 +64,11 @@ def prepare_decorator(
     `name` is the user's name function, or the paths of a fixed name. The result is pickled with the wrapper, so
     earlier releases must know its class.
     """
+    if skips_repeats and is_generator_function(function):
+        raise BadRequest(
+            f"{_get_name(function)} is not a plain function, so its body would run after it has been recorded as run; "
+            "return the result instead of yielding it. A pytest fixture that runs only once cannot have a teardown"
+        )
     check_decorated(function, allow_async=allow_async, holds_lease=holds_lease)
     if callable(name):
         from .name_function import NameFunction  # noqa: PLC0415 - it loads a parser, which few locks need

@@ -1,6 +1,7 @@
 """Computes a lock's name, or another value, from the arguments of the function that the lock decorates."""
 
 import inspect
+import logging
 from collections.abc import Callable
 from functools import partial
 from inspect import BoundArguments, Parameter, Signature
@@ -8,8 +9,10 @@ from types import MethodType
 from typing import Any, Final, Generic, TypeVar
 
 from ..errors import BadRequest
-from ..warnings import warn_caller
+from ..warnings import is_first_warning, warn_caller
 from .forwarding import Forwarding, get_forwarding
+
+log = logging.getLogger("lessor.client.lock")
 
 N = TypeVar("N")
 
@@ -63,6 +66,25 @@ class NameFunction(Generic[N]):
         lenient = (Forwarding.ALL, Forwarding.NO_SOURCE)
         if self._wrappers and self._same_order and len(_get_layers(function, lenient)) < len(layers):
             self._fallback = NameFunction(compute, function, lenient, role=role)
+        # Django's `method_decorator` first tries a decorator on a function that it never calls.
+        elif skip == _TRANSPARENT and getattr(function, "__module__", None) != "django.utils.decorators":
+            self._warn_if_positional_calls_fail()
+
+    def _warn_if_positional_calls_fail(self) -> None:
+        """Use the log, because a program that always passes keywords works, and may turn warnings into errors."""
+        if not (self._wrappers or self._anonymous):
+            return
+        parameters = self._signature.parameters
+        required = [each for each in parameters.values() if each.default is each.empty]
+        args = (None,) * (self._anonymous or len([each for each in required if each.kind in _POSITIONAL]))
+        kwargs = dict.fromkeys([each.name for each in required if each.kind is Parameter.KEYWORD_ONLY])
+        known = kwargs | self._match(args, kwargs)
+        needed = [each.name for each in self._wanted if self._anonymous or each.name in parameters]
+        for name in [name for name in needed if name not in known][:1]:
+            if is_first_warning("positional_call", self._function_name, name):  # Django decorates anew for each call
+                log.warning(
+                    "%s may supply or shift arguments, so a call can raise BadRequest; %s", *self._explain(name)
+                )
 
     def __call__(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> N:
         if self._takes_all:
@@ -108,12 +130,15 @@ class NameFunction(Generic[N]):
             f"({', '.join(self._signature.parameters)}) did not get; its parameters are matched by name"
         )
 
+    def _explain(self, name: str) -> tuple[str, str]:
+        return (
+            f"the {self._role} function needs the argument {name!r}, but another decorator of {self._function_name}",
+            f"pass {name}= by keyword, or put the lock's decorator directly above the function",
+        )
+
     def _assume_or_refuse(self, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> N:
         """Handle a call in which a wrapper may change the argument `name`."""
-        problem = (
-            f"the {self._role} function needs the argument {name!r}, but another decorator of {self._function_name}"
-        )
-        advice = f"pass {name}= by keyword, or put the lock's decorator directly above the function"
+        problem, advice = self._explain(name)
         if self._fallback is None or _bind(self._signature, args, kwargs) is None:
             raise BadRequest(f"{problem} may supply or shift arguments; {advice}")
         result = self._fallback(args, kwargs)

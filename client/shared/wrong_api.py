@@ -1,9 +1,11 @@
-"""Mixins that name the right call when a lock is used with the other API's kind of `with` statement.
+"""Names the right call when a lock is used with the other API's kind of `with` statement, or a decorator with either.
 
-Their methods are hidden from type checkers, so that those still report the mistake.
+The methods are hidden from type checkers, so that those still report the mistake.
 """
 
-from typing import TYPE_CHECKING, NoReturn
+import functools
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, NoReturn
 
 
 class BlockingOnly:
@@ -28,3 +30,21 @@ class AsyncOnly:
             )
 
         __exit__ = __enter__
+
+
+class DecoratorOnly:
+    """Wraps a decorator, so that `with` raises its TypeError with this advice."""
+
+    def __init__(self, decorate: Callable[..., Any], advice: str) -> None:
+        functools.update_wrapper(self, decorate)
+        self._decorate, self._advice = decorate, advice
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return self._decorate(*args, **kwargs)
+
+    if not TYPE_CHECKING:
+
+        def __enter__(self) -> NoReturn:
+            raise TypeError(self._advice)
+
+        __exit__ = __aenter__ = __aexit__ = __enter__

@@ -13,7 +13,7 @@ from typing import Any, Literal, NoReturn, TypeVar, cast, overload
 
 from ..durations import Duration
 from ..errors import BadRequest
-from ..resources import ResourceSpec
+from ..resources import ResourceSpec, check_not_lock
 from ..shared.acquire_options import NO_NAME, NoName, parse_acquire_options
 from ..shared.client_ref import ClientRef
 from ..shared.functions import ensure_finished, prepare_decorator
@@ -29,6 +29,7 @@ class _NamedByArguments:
     """A lock whose name depends on the arguments of the function that it decorates."""
 
     def __init__(self, name: Callable[..., ResourceSpec], make_lock: Callable[[ResourceSpec], Lock]) -> None:
+        check_not_lock(name)
         self._name = name
         self._make_lock = make_lock
 

@@ -5,6 +5,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, NoReturn
 
 from ..errors import AcquireTimeout, BadRequest, LockMisused, is_caused_by_nesting
+from ..resources import check_not_lock
 from ..runtime.with_statement import ExitDescriptor, WithStatement
 from ..shared.nesting_warnings import warn_about_nesting
 from ..shared.wrong_api import BlockingOnly
@@ -15,6 +16,7 @@ from .lock import Lock
 def reject_name_function(name: object) -> None:
     """Raise BadRequest for `@try_lock` and for a name that is a function, which only a decorator could call."""
     if callable(name):
+        check_not_lock(name)
         raise BadRequest("try_lock is not a decorator; pass the name itself, or use lessor.singleton")
 
 

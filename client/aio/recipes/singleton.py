@@ -29,6 +29,7 @@ from ...shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, Period, find_period
 from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
 from ...shared.settings import find_endpoints, resolve
 from ...shared.unused_marks import UnusedMarks
+from ...shared.wrong_api import DecoratorOnly
 from ..denials import is_caused_by_restore, look_up_relative
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
@@ -180,7 +181,11 @@ def singleton(
 
         return wrapper
 
-    return decorate
+    return DecoratorOnly(
+        decorate,
+        "singleton is only a decorator, because it has to skip the work; move the work into a function and decorate "
+        "that, or use lessor.aio.try_lock(name) in `async with`, and test its lease",
+    )
 
 
 @dataclass(frozen=True)

@@ -100,6 +100,8 @@ class CachedLock(BaseLock):
     True
     """
 
+    _advice_as_name = "it is already a lock, so use it in `with`"
+
     def __init__(
         self,
         client: LeaseClient,
