@@ -7,8 +7,14 @@
 # agrees. Pods are evicted rather than deleted, so the disruption budget also covers a concurrent drain or rollout.
 # It is safe to interrupt this script and run it again.
 # TIMEOUT: how many seconds to wait for each step.
+# PAUSE: how many seconds to wait between pods. A new pod has a new address, and DNS may serve the old one for 30 s.
+#   If all pods were replaced within that time, an application could be left without the address of the leader.
 set -eu
 timeout=${TIMEOUT:-900}
+pause=${PAUSE:-35} # leaves clients a few seconds to reconnect
+case $pause in
+  *[!0-9]* | 0?*) echo "rollout.sh: PAUSE must be a whole number of seconds, such as 35, not '$pause'" >&2 && exit 2 ;;
+esac
 
 SET='{.metadata.namespace} {.spec.replicas} {.metadata.generation} {.status.observedGeneration} {.status.updateRevision}'
 # One line for each pod that is not being deleted: its name, its revision, and True if it is ready.
@@ -24,6 +30,7 @@ find_query_pod() {
   for query_pod in $(echo "$pods" | awk '{print $1}'); do # only the readiness probe may be broken
     kubectl "$@" exec "$query_pod" -- lessor status --request-timeout 2 >/dev/null 2>&1 && return
   done
+  query_pod=
   return 1
 }
 
@@ -42,8 +49,16 @@ can_stop() {
   esac
 }
 
+# Checks whether DNS may still serve the old address of an updated pod, which an interrupted run may have restarted.
+# A cluster that is down has no clients to protect, so its repair is not delayed.
+needs_pause() {
+  [ "$pause" -gt 0 ] && [ -z "$has_paused" ] && [ -n "$query_pod" ] &&
+    echo "$pods" | awk -v revision="$revision" '$2 == revision {found = 1} END {exit !found}'
+}
+
 deadline=$(($(date +%s) + timeout))
 shown=
+has_paused=
 while :; do
   state=$(kubectl "$@" get statefulset lessor --output "jsonpath=$SET")
   read -r namespace replicas generation observed revision <<END
@@ -59,10 +74,17 @@ END
     reason='Kubernetes has not seen the new template yet'
   elif [ -n "$next" ] && ! can_stop "$@"; then
     reason="$next cannot be restarted: $reason"
+  elif [ -n "$next" ] && needs_pause; then
+    echo "waiting: $pause s before $next, until DNS caches have dropped the old address of the last pod (PAUSE sets the time)"
+    sleep "$pause"
+    has_paused=yes
+    deadline=$((deadline + pause))
+    continue # the cluster may have changed meanwhile
   elif [ -n "$next" ]; then
     if reason=$(printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$next" |
       kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$next/eviction" --filename - 2>&1); then
       echo "restarting $next"
+      has_paused=
       deadline=$(($(date +%s) + timeout))
       continue
     fi

@@ -186,6 +186,7 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
     manifest = tmp_path / "deploy/kubernetes/lessor.yaml"
     apply = INSTALL
     (rollout,) = commands("deploy/kubernetes/rollout.sh")
+    rollout = f"PAUSE=0 {rollout}"  # no application is running
     *lose, replace = commands("kubectl delete persistentvolumeclaim")
 
     def run(*lines: str, check: bool = True) -> subprocess.CompletedProcess[str]:
@@ -238,7 +239,7 @@ def test_a_rollout_repairs_a_cluster_in_which_no_pod_is_ready(cluster: Kubernete
     broken.write_text(MANIFEST.replace("exec lessor serve", "trap exit TERM; sleep 600 & wait #"))
     _, apply, *wait, _, _ = commands(INSTALL)
     cluster.shell("\n".join([f"kubectl apply -f {broken}", *wait, apply]), ROOT)
-    waiting_for_init = cluster.shell("TIMEOUT=5 deploy/kubernetes/rollout.sh", ROOT, check=False)
+    waiting_for_init = cluster.shell("TIMEOUT=5 PAUSE=0 deploy/kubernetes/rollout.sh", ROOT, check=False)
     assert waiting_for_init.stdout.count("restarting") == 3, waiting_for_init
 
 
