@@ -90,6 +90,8 @@ class Metrics(Collector):
         acceptor: AcceptorShell = self._roles[Role.ACCEPTOR]
         learner: LearnerShell = self._roles[Role.LEARNER]
         summary = gateway.core.summary
+        members = gateway.links.policy.membership.nodes
+        yield _gauge("members", "Number of cluster members that the node knows of.", len(members))
         yield _gauge("leading", "Whether the node is the leader: 1 or 0.", gateway.core.is_leader)
         yield _gauge("chosen_slot", "The highest log slot that the node knows to be chosen.", summary.chosen_upto)
         yield _gauge("applied_slot", "The highest log slot that the node has applied.", summary.applied_upto)

@@ -27,6 +27,27 @@ groups:
           summary: "{{ $labels.instance }} does not answer."
           description: Start it again. Until then, the cluster can lose fewer of the other nodes.
 
+      # A Pending pod has no address, so it is no target, and only the other nodes miss it. A target that is down or not
+      # ready has its own alert, so then this one fires only if there are also fewer targets than members. It asks the
+      # leader, because a node that is cut off misses healthy nodes. Without a leader, LessorHasNoLeader fires.
+      - alert: LessorNodeMissing
+        expr: >-
+          group without (instance, pod, name) (
+            lessor_condition{name="member_down"} == 1 and ignoring (name) lessor_leading == 1
+          )
+          unless on (job, namespace, cluster) (
+            (up{job="lessor"} == 0 or lessor_ready == 0)
+            unless on (job, namespace, cluster)
+              lessor_members > on (job, namespace, cluster) group_left count by (job, namespace, cluster) (up)
+          )
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The leader does not hear from a member of the cluster.
+          description: >-
+            `lessor doctor` names it. On Kubernetes, look for a Pending pod. Until it is back, the cluster can lose fewer
+            of the other nodes.
+
       - alert: LessorNodeNotReady
         expr: lessor_ready == 0
         for: 2m
@@ -94,9 +115,25 @@ groups:
           summary: "{{ $labels.instance }} reports {{ $labels.name }}."
           description: Requests are failing. `lessor doctor` names the cause and the remedy.
 
+      # Every node reports the loss of a peer, so that is left out while an alert above covers it. LessorNodeMissing does
+      # not fire again for a second missing node, so in that case the loss of fault tolerance is still reported here.
+      # Peers also come and go in a rolling restart, so that counts only once it has lasted for ten minutes.
       - alert: LessorConditionPersists
         expr: >- # averaged, because a condition such as overload comes and goes
           avg_over_time(lessor_condition{name!~"state_full|disk_full|disk_too_slow|descriptors_exhausted"}[5m]) > 0.3
+          unless (
+            (
+              lessor_condition{name=~"member_down|no_leader|no_majority"}
+              or lessor_condition{name="no_fault_tolerance"} unless on (job, namespace, cluster)
+                lessor_members - on (job, namespace, cluster) group_left count by (job, namespace, cluster) (up) > 1
+            )
+            and on (job, namespace, cluster)
+              ALERTS{alertname=~"LessorHasNoLeader|LessorNodeDown|LessorNodeMissing|LessorNodeNotReady", alertstate="firing"}
+          )
+          unless (
+            lessor_condition{name=~"member_down|no_fault_tolerance"} == 0
+            unless max_over_time(lessor_condition[5m] offset 10m) == 1
+          )
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -179,10 +179,17 @@ def selected_series(query: str) -> Iterator[tuple[str, str, str]]:
         lambda part: selectors.append(part) if isinstance(part, promql_parser.VectorSelector) else None,
     )
     for selector in selectors:
+        if selector.name == "ALERTS":  # Prometheus's own
+            continue
         yield selector.name, "", ""
         for matcher in selector.matchers.matchers:
             if matcher.name != "job":  # Prometheus adds this label
                 yield from ((selector.name, matcher.name, value) for value in matcher.value.split("|"))
+
+
+@pytest.mark.slow
+def test_a_node_counts_the_members(ready_node: tuple[Node, Monitor]) -> None:
+    assert samples(ready_node[1])["lessor_members"] == 1
 
 
 @pytest.mark.slow

@@ -15,6 +15,7 @@ from ..docs.manual import page_with
 
 RULES = Path(__file__).resolve().parents[2] / "examples/monitoring/alerts.yml"
 CRITICAL = ("state_full", "disk_full", "disk_too_slow", "descriptors_exhausted")
+OWN_ALERTS = dict.fromkeys(CRITICAL, "LessorOutOfCapacity") | {"member_down": "LessorNodeMissing"}
 HEALTHY = {  # one sample per minute
     "up": "1x30",
     "lessor_leading": "1x30",
@@ -44,7 +45,7 @@ TROUBLES = [
     ("LessorConditionPersists", 'lessor_condition name="overloaded"', " ".join("01" * 16)),
     *[
         (
-            "LessorOutOfCapacity" if kind in CRITICAL else "LessorConditionPersists",
+            OWN_ALERTS.get(kind, "LessorConditionPersists"),
             f'lessor_condition name="{kind}"',
             "1x30",
         )
@@ -309,6 +310,138 @@ SITES = {
 }
 
 
+def nodes(*stories: str, labels: str = PROD_NODES) -> Series:
+    """Return the series of a cluster, given a story for each node.
+
+    Each character is one minute, and the last one lasts. The node leads (L), follows (+), is cut off from the others
+    (c), is a target that is down (x), is no target (p, as a Pending pod), or has been removed and stopped (.).
+    """
+    series: dict[str, list[str]] = {}
+    for states in zip(*(story.ljust(30, story[-1]) for story in stories), strict=True):
+        members = len(states) - states.count(".")
+        for node, state in enumerate(states):
+            heard = 1 if state == "c" else states.count("L") + states.count("+")
+            is_ready = state != "c" and "L" in states
+            exported = {
+                "up": state != "x",
+                "lessor_ready": is_ready,
+                "lessor_leading": state == "L",
+                "lessor_members": members,
+                'lessor_condition name="member_down"': heard < members,
+                'lessor_condition name="no_fault_tolerance"': is_ready and heard == members // 2 + 1,
+                'lessor_condition name="no_majority"': heard <= members // 2,
+            } | dict.fromkeys(("lessor_leases", "lessor_waiting", "lessor_sessions"), 7)
+            for metric, value in exported.items():
+                name, _, label = metric.partition(" ")
+                is_scraped = state in "L+c" or (state, name) == ("x", "up")
+                target = f'{labels},instance="h#",pod="p#"'.replace("#", str(node))
+                series.setdefault(f"{name}{{{target},{label}}}", []).append(str(int(value)) if is_scraped else "stale")
+    return {name: " ".join(values) for name, values in series.items()}
+
+
+NODE_DOWN, MISSING, NOT_READY = "LessorNodeDown", "LessorNodeMissing", "LessorNodeNotReady"
+OUTAGES = {
+    # The series, and then for certain minutes, the tile "Nodes not ready" and all alerts that must be firing.
+    "a Pending pod": (
+        nodes("L", "+", "++" + "p" * 18 + "+"),
+        {1: (0, []), 3: (1, []), 4: (1, [MISSING]), 19: (1, [MISSING])} | dict.fromkeys(range(20, 28), (0, [])),
+    ),
+    "a target that is down": (nodes("L", "+", "++x"), dict.fromkeys(range(3, 20), (1, [NODE_DOWN]))),
+    "a target that is down becomes a Pending pod": (
+        nodes("L", "+", "++xxxxxxxxxxp"),
+        {11: (1, [NODE_DOWN]), 13: (1, [])} | dict.fromkeys(range(14, 25), (1, [MISSING])),
+    ),
+    "a Pending pod becomes a target that is down": (
+        nodes("L", "+", "++ppppppppppx"),
+        {11: (1, [MISSING])} | dict.fromkeys(range(13, 25), (1, [NODE_DOWN])),
+    ),
+    "a node is cut off": (nodes("L", "+", "++c"), {4: (1, [NOT_READY]), 20: (1, [NOT_READY])}),
+    "two of three pods are Pending": (nodes("LL+", "++p", "++p"), {20: (3, [LEADER, NOT_READY])}),
+    "a second of five pods is Pending": (
+        nodes("L", "+", "+", "++p", "++++++++++p"),
+        {9: (1, [MISSING]), 20: (2, [MISSING, *["LessorConditionPersists"] * 3])},
+    ),
+    "one target is down, and another pod is Pending": (
+        nodes("L", "+", "+", "++x", "++p"),
+        {20: (2, [NODE_DOWN, MISSING])},
+    ),
+    "one cluster's target hides nothing in another": (
+        nodes("L", "+", "++p") | nodes("L", "+", "++x", labels=STAGING_NODES),
+        {20: (2, [f"{MISSING} {PROD}", f"{NODE_DOWN} {STAGING}"])},
+    ),
+    "two clusters miss a pod": (
+        nodes("L", "+", "++p", labels='job="lessor",cluster="eu"')
+        | nodes("L", "+", "++p", labels='job="lessor",cluster="us"'),
+        {20: (2, [f'{MISSING} cluster="eu"', f'{MISSING} cluster="us"'])},
+    ),
+    "a Pending pod among zones": (nodes("L", "+", "++p", labels=f'{PROD_NODES},zone="z#"'), {20: (1, [MISSING])}),
+    "a Pending pod, on a release without lessor_members": (
+        {name: values for name, values in nodes("L", "+", "++p").items() if "lessor_members" not in name},
+        {20: (1, [MISSING])},
+    ),
+    "a member is removed": (nodes("L", "+", "+", "++."), dict.fromkeys(range(20), (0, []))),
+    "only one node is scraped": (
+        {name: values for name, values in nodes("L", "+", "+").items() if "h0" in name},
+        {20: (0, [])},
+    ),
+    "a rolling restart": (
+        nodes("LLLLLLp+", "+++x++L", "+p+"),
+        {minute: (int(minute in {1, 3, 6}), []) for minute in range(25)},
+    ),
+    "a pod keeps coming and going": (
+        nodes("L", "+", "+p" * 15),
+        {9: (1, []), 20: (0, ["LessorConditionPersists"] * 4)},
+    ),
+}
+PANELS = json.loads(RULES.with_name("dashboard.json").read_text(encoding="utf-8"))["panels"]
+
+
+def tile_shows(title: str, minute: int, value: int | None, of: str = "sum") -> dict[str, object]:
+    (target,) = [panel["targets"][0] for panel in PANELS if (panel["type"], panel["title"]) == ("stat", title)]
+    query = target["expr"].replace("$job", "lessor")
+    if not target.get("instant"):  # Grafana shows the last value of every series in the range
+        query = f"last_over_time(({query})[1h:1m])"
+    samples = [] if value is None else [{"labels": "{}", "value": value}]
+    return {"expr": f"{of}({query})", "eval_time": f"{minute}m", "exp_samples": samples}
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("name", OUTAGES)
+def test_a_lost_node_is_counted_and_reported_once(tmp_path, name):
+    series, expected = OUTAGES[name]
+    checks = []
+    for minute, (not_ready, alerts) in expected.items():
+        checks += [tile_shows("Nodes not ready", minute, not_ready), count_firing(".+", minute, len(alerts))]
+        checks += [count_firing(alert, minute, alerts.count(alert)) for alert in alerts]
+    check(tmp_path, [with_values(series, checks)])
+
+
+FAILOVER_AND_OUTAGE = ("LLLLLx", "+++++LLLLL+", "++++++++++x")
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("title", ["Leader", "Leases", "Waiting", "Sessions"])
+def test_a_tile_forgets_past_leaders(tmp_path, title):
+    checks = [tile_shows(title, minute, count, of="count") for minute, count in {3: 1, 8: 1, 12: None}.items()]
+    check(tmp_path, [with_values(nodes(*FAILOVER_AND_OUTAGE), checks)])
+
+
+def test_every_tile_shows_the_present():
+    tiles = [panel for panel in PANELS if panel["type"] == "stat"]
+    assert [tile["title"] for tile in tiles if not all(target.get("instant") for target in tile["targets"])] == []
+
+
+def test_a_fixed_legend_is_not_repeated_for_each_past_leader():
+    targets = [target for panel in PANELS if panel["type"] == "timeseries" for target in panel["targets"]]
+    queries = [target["expr"] for target in targets if "{{" not in target["legendFormat"]]
+    assert [query for query in queries if not query.startswith(("sum(", "histogram_quantile("))] == []
+
+
+def test_the_graph_of_lateness_says_that_it_omits_outages():
+    (panel,) = [panel for panel in PANELS if panel["title"] == "Lateness of expiries"]
+    assert "excludes time without a leader" in panel["description"]
+
+
 def test_every_rule_has_a_scenario():
     groups = yaml.safe_load(RULES.read_text(encoding="utf-8"))["groups"]
     tested = {alert for alert, _, _ in TROUBLES} | {alert for _, alerts in STORIES.values() for alert in alerts}
@@ -380,8 +513,7 @@ def test_the_manuals_rule_fires_from_a_failed_run_until_a_success(tmp_path):
     ],
 )
 def test_the_graph_of_shards_without_an_owner(tmp_path, series, shown):
-    panels = json.loads(RULES.with_name("dashboard.json").read_text(encoding="utf-8"))["panels"]
-    (query,) = [panel["targets"][0]["expr"] for panel in panels if panel["title"] == "Shards without an owner"]
+    (query,) = [panel["targets"][0]["expr"] for panel in PANELS if panel["title"] == "Shards without an owner"]
     samples = [{"labels": '{lessor_namespace="shop",name="feeds"}', "value": shown}]
     expected = {"expr": query.replace("$work_job", "lessor-work"), "eval_time": "25m", "exp_samples": samples}
     check(tmp_path, [with_values(series, [expected])])
