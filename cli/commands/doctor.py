@@ -22,7 +22,7 @@ NOTES = """
 Shows the conditions that the nodes report (docs/operations/conditions.md), and checks that the endpoints resolve,
 respond, belong to the same cluster and agree on a leader, and that the nodes can reach each other on all ports. Also
 checks releases, clocks, disks, file descriptors, and that --strict-namespaces matches. Members missing from --endpoints
-are contacted at their --cluster addresses.
+are contacted at their --cluster addresses. For local:DIR, it warns if the file system may not enforce locks.
 
 It also lists what blocks names without a running holder: leases from before a restore, lock delays, the markers of
 jobs, and pins. Only the first kind is a warning. So is a namespace or a key that has used most of a quota.

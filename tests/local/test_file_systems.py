@@ -1,5 +1,6 @@
 """A local directory works on a file system whose locks are in doubt, but no file there proves a death."""
 
+import json
 import subprocess
 from unittest.mock import Mock
 
@@ -7,6 +8,7 @@ import pytest
 
 import lessor
 from lessor.actors import local
+from lessor.cli.app import main
 from lessor.platforms import file_systems
 from lessor.transport.local import session_files
 from lessor.transport.local.directory import LocalDirectory, UnusableDirectory
@@ -63,3 +65,17 @@ def test_no_second_node_starts_while_one_responds_on_the_sockets(directory, endp
                 local.LocalHost(directory, 60)
         assert directory.read_record() == record
         assert client.validate(lease.token)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("file_system", [NFS, file_systems.RELIABLE_TYPES[0]])
+def test_doctor_warns_of_a_file_system_that_clients_warn_of(directory, endpoint, monkeypatch, capsys, file_system):
+    monkeypatch.setattr(file_systems, "read_type", lambda _: file_system)
+    with lessor.connect(endpoint) as client, client.lock("job"):
+        assert main(["doctor", "--endpoints", endpoint, "--json"]) == 0
+    findings = [each for each in json.loads(capsys.readouterr().out)["findings"] if "same lock" in each["text"]]
+    assert len(findings) == (file_system == NFS)
+    for finding in findings:
+        assert (finding["level"], finding["check"]) == ("warning", "disks")
+        assert f"{directory.path}: its file system, NFS," in finding["text"]
+        assert "local disk" in finding["remedy"]

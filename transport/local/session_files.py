@@ -21,6 +21,10 @@ from ...platforms.posix import register_at_fork
 
 FOLDER: Final = "node.sessions"
 
+SECOND_NODE_RISK: Final = "a second node could start there, and then two processes could hold the same lock"
+SECOND_NODE_REMEDY: Final = "stop the programs that use the directory, and move it to a local disk or a named volume"
+"""For a local directory that `require_reliable_locks` rejects. Clients that moved one by one would not share locks."""
+
 _NAME: Final = re.compile(r"([0-9]{1,18})-([0-9]{1,18})-([0-9]{1,19})")
 
 _ATTEMPTS_MAX: Final = 100

@@ -77,6 +77,7 @@ CHECKS: Final[tuple[Callable[[ProbedCluster], list[Finding]], ...]] = (
     consensus.check_progress,
     hosts.check_clocks,
     hosts.check_disks,
+    hosts.check_file_system,
     hosts.check_descriptors,
     names.check_names,
     quotas.check_quotas,

@@ -5,6 +5,7 @@ from typing import Final
 from ....core import limits
 from ....core.diagnostics.capacity import format_size
 from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
+from ....transport.local.session_files import SECOND_NODE_REMEDY, SECOND_NODE_RISK
 from ..formatting import format_duration
 from ..status import NodeStatus
 from .model import GOOD, Finding, ProbedCluster
@@ -94,6 +95,12 @@ def check_disks(cluster: ProbedCluster) -> list[Finding]:
     if free_bytes and not find_condition(cluster.conditions, ConditionKind.DISK_LOW, ConditionKind.DISK_FULL):
         findings.append(Finding(GOOD, "disks", f"every disk has at least {format_size(min(free_bytes))} free"))
     return findings
+
+
+def check_file_system(cluster: ProbedCluster) -> list[Finding]:
+    if not (cause := cluster.probe.unreliable_locks):
+        return []
+    return [Finding(WARNING, "disks", f"{cause}, so {SECOND_NODE_RISK}", SECOND_NODE_REMEDY)]
 
 
 def check_descriptors(cluster: ProbedCluster) -> list[Finding]:

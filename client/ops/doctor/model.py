@@ -77,6 +77,8 @@ class ProbeResult:
     is_anonymous: bool = False
     """Whether the probe had neither a key nor the secret."""
     work: Reading = field(default_factory=lambda: Reading(()))
+    unreliable_locks: str = ""
+    """Why the file locks in a local directory cannot be trusted, if they cannot."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,15 @@ from pathlib import Path
 from ....core.wire.commands import derive_proof
 from ....transport.local.location import Location
 from ....transport.local.session_directory import SessionDirectory
-from ....transport.local.session_files import FOLDER, Attachment, SessionFile, close_inherited_files, create_local_file
+from ....transport.local.session_files import (
+    FOLDER,
+    SECOND_NODE_REMEDY,
+    SECOND_NODE_RISK,
+    Attachment,
+    SessionFile,
+    close_inherited_files,
+    create_local_file,
+)
 from ...runtime.engine_log import log_from_engine
 from ...runtime.process import register_fork_hook
 from ...sansio.extensions.cluster_checks import ClusterChecks
@@ -91,10 +99,7 @@ class LocalPresence(Presence):
             if is_first_warning("local_session_file", str(folder), error.strerror):
                 text = "cannot create a file in %s (%s), so if this process dies, its locks last until they expire"
                 if error.errno == errno.ENOLCK:
-                    text += (
-                        ". Worse, a second node could start there, and then two processes could hold the same lock; "
-                        "move the directory to a local disk or a named volume"
-                    )
+                    text += f". Worse, {SECOND_NODE_RISK}; {SECOND_NODE_REMEDY}"
                 log_from_engine(log, logging.WARNING, text, folder, error.strerror)
 
 
