@@ -35,7 +35,7 @@ HELP_LINES: Final = {
     "restore": "restore a server or a cluster from a backup",
     "config": "inspect the configuration",
     "completion": "print a shell completion script",
-    "manual": "print or install manual pages",
+    "manual": "print or install manual pages; the guides in docs/ are only in the source repository",
     "bench": "measure throughput and latency",
     "sim": "run the deterministic simulator (needs a source checkout)",
     "chaos": "test a cluster under faults",

@@ -165,7 +165,7 @@ def parse_cluster(cluster: str) -> dict[int, str]:
         if re.match(r"\s*local:(?!\d+/?$)", endpoint):  # local:7411 is a port on the host named "local"
             raise BadRequest(
                 f"a member needs an address such as {node}=127.0.0.1:{DEFAULT_PORT}, not a local directory; to restore "
-                "one, see docs/operations/backup.md#a-local-directory"
+                'one, see "A local directory" in `lessor restore --help`'
             )
         members[node] = normalize(endpoint)
     if len(members) > limits.NODES_MAX:

@@ -10,8 +10,11 @@ from typing import Final
 KEY_LABEL: Final = "lessor-key"
 """The first field of a private key that is written as one line."""
 
-REVERTED_HELP: Final = "docs/operations/troubleshooting.md#tokens-have-gone-back"
+REVERTED_HELP: Final = '"Tokens have gone back" in `lessor restore --help`'
 """The remedy for a service that was reverted to a snapshot. It ends every lease, so cite it only on evidence."""
+
+LOST_MAJORITY_HELP: Final = '"A lost majority" in `lessor restore --help`'
+"""The remedy for a cluster in which most nodes have lost their data. It can lose writes, so state that condition."""
 
 USAGE_HINT_PREFIX: Final = "try: "
 """Starts the line that follows a usage error. A client skips that line when it reports why a local node has exited."""

@@ -192,7 +192,8 @@ class DataDirectory:
         if sqlite_store.is_initialized():
             raise ForeignDatabase(
                 f"{self.path} already contains a journal, which cannot be moved to --store; start the node without "
-                "--store, or replace it with a node that has an empty directory and --join (docs/operations/members.md)"
+                "--store, or replace it with a node that has an empty directory and --join "
+                "(see `lessor member replace --help`)"
             )
         if isinstance(store, CustomStore):
             return KeyValueBackend(store, self.path, self.identity.node)
@@ -298,7 +299,7 @@ class DataDirectory:
                 f"{self.path} was restored for nodes {_format_nodes(restored)}, but the configured nodes are "
                 f"{_format_nodes(configured)}. {advise_replacing_first(self.identity.node)}. Otherwise, stop all nodes "
                 "of the old cluster for good. Then start with the --cluster of the restore, or restore again for the "
-                "configured nodes (docs/operations/backup.md)"
+                "configured nodes (see `lessor restore --help`)"
             )
 
     def _read_restored_members(self) -> list[int]:

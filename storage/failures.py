@@ -115,8 +115,8 @@ def advise_replacing_first(node: int | None) -> str:
 def replacement_advice(node: int) -> str:
     """Return instructions for replacing a node that has lost its promises."""
     steps = f"start it with --join, then run `lessor member replace {node}`"
-    alone = "if it is the only node, or no majority has its data, restore a backup instead"
-    return f"replace node {node} using an empty directory (docs/operations/members.md): {steps} ({alone})"
+    alone = "if it is the only node, or no majority has its data, restore a backup instead; see `lessor restore --help`"
+    return f"replace node {node} using an empty directory: {steps} ({alone})"
 
 
 def corruption_error(name: Path | str, node: int, detail: str) -> Corrupt:

@@ -30,7 +30,7 @@ LIST_ITEM: Final = re.compile(r"(\S.*?) {2,}(\S.*)")
 def register(commands: "Commands[Parser]") -> None:
     parser = commands.add_parser(
         "manual",
-        help="print or install manual pages",
+        help="print or install manual pages; the guides in docs/ are only in the source repository",
         usage="lessor manual [NAME...] [options]",
         summary=SUMMARY,
         notes=NOTES,

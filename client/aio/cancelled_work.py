@@ -17,7 +17,7 @@ async def warn_if_cancelled(work: Awaitable[R], path: tuple[str, ...]) -> R:
         log.warning(
             "the work for %s was cancelled while it was running, so it is not marked as done, and a retry can repeat "
             "it while its threads and requests still go on; if the cause is a caller that hangs up, pass "
-            "shield=True to once; see docs/reference/runtimes.md#cancellation",
+            "shield=True to once, which lets the work finish first",
             format_name(path),
         )
         raise

@@ -14,6 +14,7 @@ from ..ballot import quorum
 from ..effects import Role
 from ..paxos.copy_progress import CopyProgress
 from ..paxos.membership import format_nodes
+from ..text import LOST_MAJORITY_HELP
 from ..value import value
 from ..wire.requests import Condition, StatusResponse
 from .addresses import diagnose_addresses, explain_by_addresses, is_cut_off_report
@@ -449,7 +450,7 @@ def _without_admission_advice(condition: Condition) -> Condition:
     cause = f"node {condition.node} is running on a new data directory, so it has no vote"
     remedy = (
         "if it has the wrong --data, correct that; admitting it needs a majority of nodes that have their data. "
-        "If that data is lost for good, follow docs/operations/backup.md#recover-from-a-lost-majority"
+        f"If that data is lost for good, follow {LOST_MAJORITY_HELP}"
     )
     return ConditionKind.WAITING_FOR_ADMISSION.create(condition.node, cause, remedy)
 

@@ -11,6 +11,7 @@ from typing import Final
 from ..ballot import quorum
 from ..paxos.membership import format_nodes
 from ..paxos.rollback import Peer
+from ..text import LOST_MAJORITY_HELP
 from ..wire.requests import Condition, StatusResponse
 from .conditions import ConditionKind
 
@@ -84,14 +85,14 @@ def merge_duplicates(members: Sequence[StatusResponse], size: int) -> list[Condi
         elif size - len(causes) >= quorum(size):
             remedy = (
                 f"stop the copy for good, keep the data of node {node}, bring back the members that are down, and "
-                "check again. If their data is lost, follow docs/operations/backup.md#recover-from-a-lost-majority"
+                f"check again. If their data is lost, follow {LOST_MAJORITY_HELP}"
             )
         else:
             source = max(members, key=lambda status: (status.applied_upto, status.node not in causes)).node
             remedy = (
                 f"stop the copies for good, and do not restart node {format_nodes(causes)}: too few members remain for "
                 f"a replacement. Stop all nodes, save the original data of node {source} with `lessor backup FILE "
-                "--from-data DIR`, and restore that on all nodes (docs/operations/backup.md#a-cluster)"
+                "--from-data DIR`, and restore that on all nodes (see `lessor restore --help`)"
             )
         conditions.append(ConditionKind.DUPLICATE_MEMBER.create(node, cause, remedy))
     return conditions

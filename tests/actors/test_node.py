@@ -366,7 +366,7 @@ def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
 
     reason = cluster.startup_error(lost)
     assert f"different journal on record for node {lost} than the new one in {cluster.data(lost)}" in reason
-    assert "using an empty directory (docs/operations/members.md" in reason
+    assert "using an empty directory: start it with --join" in reason
     wait_ports_released(cluster.endpoints[lost])
     with pytest.raises(ForeignDatabase, match=f"different journal on record for node {lost}"):
         cluster.start(lost)  # as a supervisor would

@@ -142,7 +142,7 @@ def test_a_cluster_that_has_lost_every_disk_is_restored_instead_of_initialized(s
 def test_a_lost_majority_is_restored_from_the_survivor(site, run):
     site.set_aside(2, 3)
     site.join(2, 3)
-    assert "member replace" not in site.expect_advice("admitting it needs a majority.*a-lost-majority").string
+    assert "member replace" not in site.expect_advice("admitting it needs a majority.*A lost majority").string
     site.nodes[1].stop()
     site.backup += ".last"
     assert run("backup", site.backup, "--from-data", str(site.root / "1")).code == exit_codes.OK

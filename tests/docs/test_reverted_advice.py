@@ -8,12 +8,15 @@ from lessor.client.sansio.cluster import ResponseOrigin, explain_replacement
 from lessor.core.text import REVERTED_HELP
 from lessor.fencing import PoisonedFence, StaleToken, TokenNotHeld
 
-from .manual import PAGES
+from ..cli.parsers import PARSERS
 
 
-def test_the_messages_point_to_a_section_that_exists():
-    page, anchor = REVERTED_HELP.split("#")
-    assert anchor in [heading.lower().replace(" ", "-") for heading in PAGES[page].headings]
+def test_the_messages_point_to_a_help_that_has_the_remedy():
+    _, title, place = REVERTED_HELP.split('"')
+    assert place == " in `lessor restore --help`"
+    (remedy,) = [paragraph for paragraph in PARSERS["restore"].notes.split("\n\n") if paragraph.startswith(title)]
+    assert "--from-data" in remedy
+    assert "Do not lower the fences" in remedy
 
 
 @pytest.mark.parametrize("is_local", [False, True])

@@ -56,7 +56,7 @@ def test_a_tool_that_polls_does_not_bring_back_a_deleted_directory(directory, en
 def test_a_member_of_a_cluster_is_not_a_directory(tmp_path, capsys):
     with pytest.raises(SystemExit):
         main(["restore", "x", "--cluster", f"1=local:{tmp_path}", "--into", str(tmp_path), "--longest-lease", "0"])
-    assert "docs/operations/backup.md#a-local-directory" in capsys.readouterr().err
+    assert '"A local directory" in `lessor restore --help`' in capsys.readouterr().err
     assert parse_cluster("1=local:7411") == {1: "tcp://local:7411"}
 
 

@@ -98,7 +98,7 @@ class LocalDirectory:
             return f"{cause}, who may not enter it. Allow that, or choose another path"
         if path == self.node_lock or (path == self.path and not os.access(path, os.R_OK | os.X_OK)):
             return (
-                f"{cause}. Let a group that both are in write to it (see docs/operations/local.md) or, if it "
+                f"{cause}. Let a group that both are in write to it (see `lessor local serve --help`) or, if it "
                 f"holds only lessor's files, run: chown -R {user} {shlex.quote(str(self.path))}"
             )
         own = shlex.quote(str(self.path / "locks" if path == self.path and any(path.iterdir()) else self.path))

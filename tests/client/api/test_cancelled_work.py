@@ -48,7 +48,7 @@ def test_only_started_work_is_reported(node, client, caplog, entry, options):
             await asyncio.wait([task])
             assert (task.cancelled(), caplog.text.count(WARNING)) == (True, count)
         assert "('charge', 'k1')" in caplog.text
-        assert "runtimes.md#cancellation" in caplog.text
+        assert "shield=True" in caplog.text
         assert await other.wait_free(("charge", "k1"), timeout=50)
 
     run_with_client(node, client.namespace, body)
