@@ -72,14 +72,15 @@ class NameFunction(Generic[N]):
 
     def _warn_if_positional_calls_fail(self) -> None:
         """Use the log, because a program that always passes keywords works, and may turn warnings into errors."""
-        if not (self._wrappers or self._anonymous):
-            return
         parameters = self._signature.parameters
+        is_wrapper = self._anonymous and Parameter.VAR_POSITIONAL in [each.kind for each in parameters.values()]
+        if not (self._wrappers or is_wrapper):
+            return
         required = [each for each in parameters.values() if each.default is each.empty]
-        args = (None,) * (self._anonymous or len([each for each in required if each.kind in _POSITIONAL]))
+        args = (None,) * (is_wrapper or len([each for each in required if each.kind in _POSITIONAL]))
         kwargs = dict.fromkeys([each.name for each in required if each.kind is Parameter.KEYWORD_ONLY])
         known = kwargs | self._match(args, kwargs)
-        needed = [each.name for each in self._wanted if self._anonymous or each.name in parameters]
+        needed = [each.name for each in self._wanted if is_wrapper or each.name in parameters]
         for name in [name for name in needed if name not in known][:1]:
             if is_first_warning("positional_call", self._function_name, name):  # Django decorates anew for each call
                 log.warning(

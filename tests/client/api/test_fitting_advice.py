@@ -106,6 +106,9 @@ def fixed(user, amount): ...
 def by_keyword(amount, currency="EUR", *, user): ...
 
 
+def only_keywords(**options): ...
+
+
 GUARDS = {
     "lock": lessor.lock,
     "once": functools.partial(lessor.once, keep=60),
@@ -127,7 +130,14 @@ def test_a_call_that_will_be_refused_is_logged_once_at_decoration(caplog, guard,
 
 
 @pytest.mark.parametrize(
-    ("other", "function"), [(opaque, fixed), (opaque, by_keyword), (transparent, optional), (lambda it: it, optional)]
+    ("other", "function"),
+    [
+        (opaque, fixed),
+        (opaque, by_keyword),
+        (transparent, optional),
+        (lambda it: it, optional),
+        (lambda it: it, only_keywords),
+    ],
 )
 def test_nothing_is_logged_if_positional_calls_work(caplog, other, function):
     forget_warnings()
