@@ -97,7 +97,7 @@ nav:
       - integrations/sqlalchemy.md
       - integrations/fastapi.md
       - integrations/celery.md
-      - integrations/kubernetes-jobs.md
+      - Kubernetes Jobs and Deployments: integrations/kubernetes-jobs.md
       - integrations/opentelemetry.md
       - integrations/tooz.md
   - Operations:
@@ -105,7 +105,7 @@ nav:
           - operations/local.md
           - operations/one-server.md
           - operations/cluster.md
-          - operations/kubernetes.md
+          - Running lessor on Kubernetes: operations/kubernetes.md
           - operations/session-directory.md
           - operations/load-balancers.md
           - operations/node-options.md

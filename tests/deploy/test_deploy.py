@@ -90,6 +90,7 @@ def test_the_kubernetes_pods_are_the_cluster_members(monkeypatch: pytest.MonkeyP
 def test_every_pod_has_the_settings_of_the_restricted_standard() -> None:
     """The deep tests in tests/frameworks/ ask a real API server, which also knows what a pod must not have."""
     texts = [path.read_text() for path in (DEPLOY / "kubernetes").glob("*.yaml")]
+    texts.append((ROOT / "examples/deployment.yaml").read_text())
     texts += [block.text for block in examples("yaml") if "apiVersion:" in block.text]
     pods = []
     for manifest in (manifest for text in texts for manifest in yaml.safe_load_all(text)):
@@ -98,7 +99,7 @@ def test_every_pod_has_the_settings_of_the_restricted_standard() -> None:
         spec = spec.get("template", {}).get("spec", spec)
         if "containers" in spec:
             pods.append((manifest["metadata"]["name"], spec))
-    assert {name for name, _ in pods} >= {"lessor", "lessor-restore", "import-orders", "no-imports"}
+    assert {name for name, _ in pods} >= {"lessor", "lessor-restore", "import-orders", "no-imports", "order-worker"}
     for name, pod in pods:
         for container in (*pod.get("initContainers", ()), *pod["containers"]):
             own = container.get("securityContext", {})

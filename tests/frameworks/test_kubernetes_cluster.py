@@ -1,4 +1,4 @@
-"""Deploys the unmodified job and cluster manifests to a real Kubernetes cluster."""
+"""Deploys the unmodified job, application and cluster manifests to a real Kubernetes cluster."""
 
 import json
 import os
@@ -7,8 +7,9 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pytest
 import yaml
@@ -16,7 +17,7 @@ import yaml
 from ..docs.manual import example
 from ..support.project import ROOT
 from ..support.waiting import until
-from .kubernetes import NODES, SOON_S, Kubernetes, Process, kubernetes, missing
+from .kubernetes import NODES, RESTRICTED, SOON_S, Kubernetes, Process, kubernetes, missing
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.deep, pytest.mark.root]  # building images takes long
 
@@ -30,6 +31,7 @@ FROM {lessor}
 USER root
 WORKDIR /app
 COPY orders.py shop/
+COPY order_worker.py ./
 RUN chown lessor shop
 ENTRYPOINT ["sleep", "infinity"]
 """
@@ -57,8 +59,11 @@ class Shop:
 
     def waiting(self) -> int:
         """Return how many jobs wait for the lock."""
-        output = self._query("lessor", "show", "import-orders", "--json", "--endpoints", self._endpoints)
-        return len(yaml.safe_load(output)["waiting"])
+        return len(self._show()["waiting"])
+
+    def tokens(self) -> list[str]:
+        """Return the token of the lock's holder, if it has one."""
+        return [str(lease["token"]) for lease in self._show()["holders"]]
 
     def endings(self) -> dict[str, str]:
         """Return how each lease ended, by its token."""
@@ -81,8 +86,12 @@ class Shop:
     def node_of(self, worker: Process) -> str:
         return self._cluster.kubectl("get", "pod", worker.pod, "--output=jsonpath={.spec.nodeName}")
 
-    def _query(self, *command: str) -> str:
-        return self._cluster.kubectl("exec", "lessor-0", "--", *command)
+    def _show(self) -> Any:
+        show = ["lessor", "show", "import-orders", "--json", "--endpoints", self._endpoints]
+        return json.loads(self._query(*show, check=False))  # it exits with 1 while the lock is free
+
+    def _query(self, *command: str, check: bool = True) -> str:
+        return self._cluster.kubectl("exec", "lessor-0", "--", *command, check=check)
 
 
 class Pod(NamedTuple):
@@ -124,14 +133,17 @@ def commands(snippet: str) -> list[str]:
 
 
 @pytest.fixture(scope="module")
-def machines() -> Iterator[Kubernetes]:
+def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kubernetes]:
     """Kubernetes with the images that the manifests name. The tests share it, and the last one kills a node."""
     if reason := missing():
         pytest.skip(reason)
     lessor, shop = (re.findall(r"image: (.*)", text)[0] for text in (MANIFEST, JOBS[0]))
     build = ["docker", "build", "--quiet", "--network=host", "--tag"]
     subprocess.run([*build, lessor, ROOT], check=True, timeout=400)
-    context = ["--file=-", ROOT / "tests/support"]
+    files = tmp_path_factory.mktemp("shop")
+    shutil.copy(ROOT / "tests/support/orders.py", files)
+    (files / "order_worker.py").write_text(example("# order_worker.py\n").text)
+    context = ["--file=-", str(files)]
     subprocess.run([*build, shop, *context], input=SHOP.format(lessor=lessor), text=True, check=True, timeout=400)
     with kubernetes([lessor, shop]) as cluster:
         yield cluster
@@ -241,6 +253,31 @@ def test_a_rollout_repairs_a_cluster_in_which_no_pod_is_ready(cluster: Kubernete
     cluster.shell("\n".join([f"kubectl apply -f {broken}", *wait, apply]), ROOT)
     waiting_for_init = cluster.shell("TIMEOUT=5 PAUSE=0 deploy/kubernetes/rollout.sh", ROOT, check=False)
     assert waiting_for_init.stdout.count("restarting") == 3, waiting_for_init
+
+
+def test_a_rolling_update_of_an_application_hands_its_lock_over(cluster: Kubernetes) -> None:
+    """The application runs in another namespace, where the names by which the nodes know each other do not resolve."""
+    cluster.shell("\n".join(commands(INSTALL)), ROOT)
+    shop = Shop(cluster)
+    in_shop = partial(cluster.kubectl, "--namespace=shop")
+    create_namespace, *deploy = commands("kubectl apply -f examples/deployment.yaml")
+    cluster.shell(create_namespace, ROOT)
+    try:
+        cluster.kubectl("label", "namespace", "shop", *RESTRICTED)
+        cluster.shell("\n".join(deploy), ROOT)
+        until(lambda: shop.waiting() == 1, "one replica works, and the other waits", timeout=SOON_S)
+        (old_token,) = shop.tokens()
+        old_pods = in_shop("get", "pods", "--output=name").split()
+
+        in_shop("rollout", "restart", "deployment/order-worker")
+        in_shop("wait", *old_pods, "--for=delete", f"--timeout={SOON_S}s")
+        until(lambda: shop.waiting() == 1 and shop.tokens() != [old_token], "a new replica works", timeout=SOON_S)
+        endings = shop.endings()
+        assert endings[old_token] == "released"
+        assert set(endings.values()) == {"released"}, "the old standby may also have held the lock for a moment"
+    finally:
+        print(in_shop("logs", "--selector=app=order-worker", "--prefix", check=False))
+        in_shop("delete", "deployments,pods", "--all")  # they would compete with the next test's jobs
 
 
 def test_jobs_take_turns_however_they_are_terminated(cluster: Kubernetes) -> None:
