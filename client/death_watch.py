@@ -22,6 +22,6 @@ def start_watching() -> None:
     """
     if not resolve_session_dir(dict(current_settings().options).get("session_dir")):
         return
-    connection = ClientRef(LeaseClient).get()._connection  # noqa: SLF001 - package-private
+    connection = ClientRef(LeaseClient).get()._connection
     if find_directory(connection.protocol.endpoints) is None:
         connection.ensure_running()

@@ -58,12 +58,12 @@ def make_acquire_timeout(
 ) -> AcquireTimeout:
     """Return an error that records whether a relative or a restore blocked the claim. That is not part of its API."""
     error = AcquireTimeout(text, indefinite=indefinite)
-    error._is_caused_by_nesting, error._is_caused_by_restore = is_nested, is_restore  # noqa: SLF001 - module-private
+    error._is_caused_by_nesting, error._is_caused_by_restore = is_nested, is_restore
     return error
 
 
 def is_caused_by_nesting(error: AcquireTimeout) -> bool:
-    return error._is_caused_by_nesting  # noqa: SLF001 - module-private
+    return error._is_caused_by_nesting
 
 
 class AcquireCancelled(LessorError):

@@ -38,20 +38,20 @@ def main() -> int:
     description = f"keeper of process {config['parent']}"
     with connect(config["endpoints"], "default", description=description, key=config["key"], session_dir="") as client:
         try:
-            lease = client._resume(parse_ticket(config["ticket"]), LeaseTerms(), on_lost=None, adopt=False)  # noqa: SLF001
+            lease = client._resume(parse_ticket(config["ticket"]), LeaseTerms(), on_lost=None, adopt=False)
         except LeaseLost:
             lease = None
         except LessorError:
             return 1  # the parent keeps renewing on its own
         if lease is not None:
-            record = lease._record  # noqa: SLF001 - internal to the client
+            record = lease._record
             record.detached = True  # exiting must not release the lease
             record.session, record.attach = config["holder"]  # so that renewals fail once the parent is superseded
             wait_ms = 0  # the parent is waiting for the first deadline, so publish it immediately
             while not shared[ENDED] and not parent.wait_for_exit(wait_ms):
                 wait_ms = min(POLL_INTERVAL_MS_MAX, record.ttl_ms // POLLS_PER_TTL)
                 record.auto_renew = not shared[RENEW_UNTIL] or now_ms() < shared[RENEW_UNTIL]
-                until_ms = 0 if record.has_ended else client._connection.protocol.safe_until_ms(record)  # noqa: SLF001
+                until_ms = 0 if record.has_ended else client._connection.protocol.safe_until_ms(record)
                 shared[KEEPER_DEADLINE] = until_ms
                 if now_ms() >= _effective_deadline(until_ms, shared):
                     break

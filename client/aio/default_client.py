@@ -118,4 +118,4 @@ async def acquire(resources: list[Resource], ttl: Duration | None, wait: Duratio
     """Acquire a lease with the default client, on behalf of an adapter."""
     client = ClientRef(LeaseClient).get()
     options: AcquireOptions[Lease] = parse_acquire_options(resources, ttl, wait, allow_async=True)
-    return await client._acquire(options)  # noqa: SLF001 - package-private
+    return await client._acquire(options)

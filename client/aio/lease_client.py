@@ -777,7 +777,7 @@ class LeaseClient(AdminClient):
         protocol = self._connection.protocol
 
         def to_leases(records: list[LeaseRecord]) -> list[Lease]:
-            return [Lease(self._connection, record, on_lost=on_lost)._traced() for record in records]  # noqa: SLF001 - package-private
+            return [Lease(self._connection, record, on_lost=on_lost)._traced() for record in records]
 
         return await self._connection.request_leases(
             with_acquirer(with_deadline(protocol.recover, to_deadline(timeout))),
@@ -903,7 +903,7 @@ class LeaseClient(AdminClient):
                 lease = Lease(self._connection, result, on_lost=options.on_lost, keeper=options.keeper)
                 if span is not None:
                     span.end("granted")
-                    lease._traced()  # noqa: SLF001 - package-private
+                    lease._traced()
                 if on_acquired is not None:
                     on_acquired(lease)
                 return lease
@@ -926,9 +926,9 @@ class LeaseClient(AdminClient):
             raise await explain_denial(self, claim, denials[0])
         if lease is not None and options.keeper:
             try:
-                await lease._wait_for_keeper()  # noqa: SLF001 - package-private
+                await lease._wait_for_keeper()
             except BaseException:
-                lease._release_in_background()  # noqa: SLF001 - package-private
+                lease._release_in_background()
                 raise
         return lease
 
@@ -950,7 +950,7 @@ class LeaseClient(AdminClient):
         from ..sansio.extensions.resume import LeaseResumer  # noqa: PLC0415 - a plain lock does not need this module
 
         def to_lease(record: LeaseRecord) -> Lease:
-            return Lease(self._connection, record, on_lost=on_lost, keeper=keeper)._traced()  # noqa: SLF001 - package-private
+            return Lease(self._connection, record, on_lost=on_lost, keeper=keeper)._traced()
 
         start = with_deadline(partial(LeaseResumer, self._connection.protocol, ticket, terms, adopt=adopt), deadline_ms)
         lease = await self._connection.request_leases(
@@ -959,9 +959,9 @@ class LeaseClient(AdminClient):
         # This repeats the end of `_claim`. A shared function could be interrupted on entry, which would leak the lease.
         if keeper:
             try:
-                await lease._wait_for_keeper()  # noqa: SLF001 - package-private
+                await lease._wait_for_keeper()
             except BaseException:
-                lease._release_in_background()  # noqa: SLF001 - package-private
+                lease._release_in_background()
                 raise
         return lease
 

@@ -77,7 +77,7 @@ def lock_any(
         allow_async=True,
     )
     return _PoolLock(
-        ClientRef(LeaseClient) if client is None else client._ref(),  # noqa: SLF001 - package-private
+        ClientRef(LeaseClient) if client is None else client._ref(),
         pool,
         count,
         options,
@@ -113,7 +113,7 @@ class _PoolLock(Lock):
         """Return whether too many names are held. This takes a request for each name, until enough are free."""
         client, deadline_ms, free = self._client.get(), to_deadline(timeout), 0
         for resource in self._pool.resources:
-            free += not await client._is_held([resource], deadline_ms)  # noqa: SLF001 - package-private
+            free += not await client._is_held([resource], deadline_ms)
             if free == self._count:
                 return False
         return True
@@ -130,14 +130,14 @@ class _PoolLock(Lock):
 
     async def _acquire_lease(self, hold: Hold[Lease], wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         client = self._client.get()
-        claim = self._pool.to_claim(client._make_claim(options), self._count)  # noqa: SLF001 - package-private
-        connection = client._connection  # noqa: SLF001 - package-private
+        claim = self._pool.to_claim(client._make_claim(options), self._count)
+        connection = client._connection
         wait.run_soon = connection.run_soon
         wait.enclosing = task_leases.find_enclosing(hold.task_id, client.namespace, options.wait_ms)
         if wait.enclosing is not None:
             wait.enclosing.check_any(connection.protocol, claim)
         self._waits[wait] = None
-        lease = await client._claim(  # noqa: SLF001 - package-private
+        lease = await client._claim(
             options, on_acquired=functools.partial(self._grant, hold), wait=wait, required=True, pool_claim=claim
         )
         assert lease is not None

@@ -205,7 +205,7 @@ def once(
     if replay or fingerprint is not None:
         make = functools.partial(_ReadingOnce, replay=replay, fingerprint=fingerprint)
     return make(
-        ClientRef(LeaseClient) if client is None else client._ref(),  # noqa: SLF001 - package-private
+        ClientRef(LeaseClient) if client is None else client._ref(),
         name if callable(name) else None,
         options,
         mark_to_milliseconds(keep, "keep"),
@@ -289,7 +289,7 @@ class _Once:
             )
             async with lock as lease:
                 # An inner `singleton` returns SKIPPED if it has not run the work.
-                return await lease._run_and_mark(work, completion, unless=SKIPPED)  # noqa: SLF001 - package-private
+                return await lease._run_and_mark(work, completion, unless=SKIPPED)
 
 
 class _ReadingOnce(_Once):
@@ -338,7 +338,7 @@ class _ReadingOnce(_Once):
             return ensure_done(function, await result)
 
         client, path, deadline_ms = self._client.get(), options.resources[0].path, now_ms() + options.wait_ms
-        connection = client._connection  # noqa: SLF001 - package-private
+        connection = client._connection
         encode = functools.partial(encode_result, origin=origin) if self._replay else None
         completion = Completion(self._keep_ms, fingerprint, encode)
         while True:

@@ -35,7 +35,7 @@ class Permit:
 
     def __init__(self, client: LeaseClient, namespace: str, resource: Resource, info: PermitInfo | None) -> None:
         self._client = client  # keeps it open
-        self._connection = client._connection  # noqa: SLF001 - package-private
+        self._connection = client._connection
         self._history = self._connection.protocol.history
         self._namespace = namespace
         self._resource = resource

@@ -1,7 +1,5 @@
 """A limit on how often something may start, as an exact sliding window of permits."""
 
-# ruff: noqa: SLF001 - the classes of this module share their fields
-
 from __future__ import annotations
 
 import functools

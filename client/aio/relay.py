@@ -44,4 +44,4 @@ class Relay:
                 await self._connection.sleep(RETRY_S)
 
     def close(self) -> None:
-        self._watch._close(None)  # noqa: SLF001 - package-private
+        self._watch._close(None)

@@ -63,8 +63,8 @@ class CancelScope(BlockCanceller):
     def __init__(self, lease: BaseLease) -> None:
         super().__init__()
         assert self._block_task is not None, "`async with` must run inside a task"
-        self._record = lease._record  # noqa: SLF001 - the hook must not keep a dropped lease alive
-        lease._add_hook(self._on_change)  # noqa: SLF001 - package-private
+        self._record = lease._record  # the hook must not keep a dropped lease alive
+        lease._add_hook(self._on_change)
 
     def exit(self, error: BaseException | None) -> None:
         """Exit the scope. Raise LeaseLost if `error` is a cancellation caused solely by the loss of the lease."""

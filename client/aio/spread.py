@@ -127,7 +127,7 @@ async def spread(
         raise BadRequest(f"until must be an event, got {until!r:.80}")
     if until is not None and not inspect.iscoroutinefunction(until.wait):  # asyncio only
         raise BadRequest("until must be an asyncio.Event; from another thread, set it with loop.call_soon_threadsafe")
-    client = (ClientRef(LeaseClient) if client is None else client._ref()).get()  # noqa: SLF001 - package-private
+    client = (ClientRef(LeaseClient) if client is None else client._ref()).get()
     terms = parse_terms(
         name,
         namespace=client.namespace,
@@ -137,4 +137,4 @@ async def spread(
         settle=settle,
         overdue_after=overdue_after,
     )
-    await SpreadRunner(client._connection, terms, handler).run(shards, function, until)  # noqa: SLF001 - package-private
+    await SpreadRunner(client._connection, terms, handler).run(shards, function, until)

@@ -194,4 +194,4 @@ class WatchSet:
         with _watches_lock:
             watches = list(self._watches)
         for watch in watches:
-            watch._close(ClientClosed("the client was closed"))  # noqa: SLF001 - passes the reason to the reader
+            watch._close(ClientClosed("the client was closed"))  # passes the reason to the reader

@@ -57,8 +57,8 @@ class WorkReader:
     """
 
     def __init__(self, client: LeaseClient, namespace: str = "") -> None:
-        self._execute = client._execute  # noqa: SLF001 - these queries are not part of the public client
-        self._protocol = client._connection.protocol  # noqa: SLF001
+        self._execute = client._execute  # these queries are not part of the public client
+        self._protocol = client._connection.protocol
         self._inspector = WaitInspector(client)
         self._namespace = namespace
         self._registers: dict[Location, None] = {}  # those whose names suggest a job or a spread

@@ -126,7 +126,7 @@ def register_worker_finalizer() -> None:
         return
     for library in ("multiprocessing", "billiard"):
         process = sys.modules.get(f"{library}.process")
-        if process is not None and process.current_process()._parent_pid is not None:  # noqa: SLF001 - both libraries have it
+        if process is not None and process.current_process()._parent_pid is not None:  # both libraries have it
             _registered_pids.add(os.getpid())
             import_module(f"{library}.util").Finalize(None, _shutdown_after_threads, exitpriority=FINALIZER_PRIORITY)
             if library == "billiard":

@@ -51,7 +51,7 @@ def list_caller_ids() -> list[int]:
     ids = [current_thread_id()]
     if asyncio_task_ids:  # otherwise asyncio, which is slow to import, may not be loaded
         asyncio = sys.modules["asyncio"]
-        loop = asyncio._get_running_loop()  # noqa: SLF001 - exported despite the underscore
+        loop = asyncio._get_running_loop()  # exported despite the underscore
         if loop is not None and (task := asyncio.current_task(loop)) in asyncio_task_ids:
             ids.append(asyncio_task_ids[task])
     return ids

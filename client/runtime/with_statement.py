@@ -48,7 +48,7 @@ class WithStatement:
     @classmethod
     def begin(cls) -> "WithStatement":
         """Return a new statement for the function that is looking up `__exit__`. Call this from `__get__`."""
-        frame = sys._getframe(2)  # noqa: SLF001 - documented despite the underscore
+        frame = sys._getframe(2)  # documented despite the underscore
         while frame.f_code.co_name in _LOOKUP_HELPERS and frame.f_back is not None:
             frame = frame.f_back
         statement = cls(frame.f_code)
@@ -58,11 +58,11 @@ class WithStatement:
     @classmethod
     def current(cls) -> tuple["WithStatement", CallSite]:
         """Return the statement that is being entered, and its call site. Call this from `__enter__`."""
-        enter_frame = sys._getframe(1)  # noqa: SLF001
+        enter_frame = sys._getframe(1)
         frame = enter_frame.f_back or enter_frame  # there is no caller if `__enter__` is a thread's target
         statement = None if _exit_lookups.last is None else _exit_lookups.last()
         _exit_lookups.last = None
-        if statement is not None and statement._code is frame.f_code:  # noqa: SLF001 - the same class
+        if statement is not None and statement._code is frame.f_code:
             statement.manual = False
         else:
             statement = cls()
@@ -72,7 +72,7 @@ class WithStatement:
     def is_on_stack(call_site: CallSite) -> bool:
         """Return whether the function at `call_site` has moved past it and is on the current call stack."""
         frame_id, code, instruction = call_site
-        frame: FrameType | None = sys._getframe(1)  # noqa: SLF001
+        frame: FrameType | None = sys._getframe(1)
         while frame is not None:
             if id(frame) == frame_id and frame.f_code is code and frame.f_lasti != instruction:
                 return True
@@ -82,7 +82,7 @@ class WithStatement:
     @staticmethod
     def may_be_on_stack(code_id: int, instruction: int) -> bool:
         """Return whether `is_on_stack` can be true of any call site with this code and instruction."""
-        frame: FrameType | None = sys._getframe(1)  # noqa: SLF001
+        frame: FrameType | None = sys._getframe(1)
         while frame is not None:
             if id(frame.f_code) == code_id and frame.f_lasti != instruction:
                 return True
@@ -97,7 +97,7 @@ class Caller:
     """
 
     def __init__(self) -> None:
-        self._frame = sys._getframe(1).f_back  # noqa: SLF001
+        self._frame = sys._getframe(1).f_back
 
     def is_on_stack(self) -> bool:
         frame = self._frame
@@ -111,13 +111,13 @@ class ExitDescriptor:
     """
 
     def __get__(self, instance: object, owner: Any) -> Callable[..., object]:
-        bound_exit = partial(owner._exit_statement, statement=WithStatement.begin())  # noqa: SLF001 - package-private
+        bound_exit = partial(owner._exit_statement, statement=WithStatement.begin())
         return bound_exit if instance is None else MethodType(bound_exit, instance)
 
 
 def count_frames_in(packages: tuple[str, ...]) -> int:
     """Count the consecutive callers from these packages. Use this to locate a warning, never to decide anything."""
-    frame: FrameType | None = sys._getframe(1)  # noqa: SLF001 - documented despite its name
+    frame: FrameType | None = sys._getframe(1)  # documented despite its name
     count = 0
     while frame is not None and str(frame.f_globals.get("__name__")).partition(".")[0] in packages:
         frame, count = frame.f_back, count + 1

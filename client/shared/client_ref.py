@@ -63,7 +63,7 @@ class ClientRef(Generic[C_co]):
     def __getstate__(self) -> tuple[type[C_co], Settings, bool]:
         """Send settings instead of the client, so that the receiver uses the same cluster and namespace."""
         if self._client is not None:
-            return self._class, self._client._config.to_settings(), True  # noqa: SLF001 - package-private
+            return self._class, self._client._config.to_settings(), True
         settings = self.settings
         return self._class, replace(settings, sender_namespace=resolve(settings).namespace), self._explicit
 
@@ -89,9 +89,9 @@ class ClientRef(Generic[C_co]):
         if self._client is not None:
             return self._client
         settings = settings or resolve(self.settings)
-        key = (self._class, self._class._pool_scope(), settings)  # noqa: SLF001 - package-private
+        key = (self._class, self._class._pool_scope(), settings)
         client: C_co | None = _pool.get(key)
-        if client is not None and client._connection.protocol.closed:  # noqa: SLF001 - package-private
+        if client is not None and client._connection.protocol.closed:
             _pool.pop(key, None)  # it has failed for good, and the program cannot replace it
             client = None
         if client is None:
@@ -111,7 +111,7 @@ class ClientRef(Generic[C_co]):
             client = _pool.setdefault(key, create(**settings.to_arguments()))  # a losing thread's client never connects
             if key[1] is not None:
                 _creators[client] = threading.current_thread()
-        default_protocols.add(client._connection.protocol)  # noqa: SLF001 - a forked child has a new one
+        default_protocols.add(client._connection.protocol)  # a forked child has a new one
         return client
 
 
@@ -122,7 +122,7 @@ def drop_outdated_clients() -> None:
         _, loop, settings = key
         if settings not in wanted or (loop is not None and _is_left_behind(loop, _creators.get(client))):
             _pool.pop(key, None)
-            client._connection.abandon_stranded_calls()  # noqa: SLF001 - they would keep the client alive
+            client._connection.abandon_stranded_calls()  # they would keep the client alive
 
 
 def drop_clients_of(loop: EventLoop) -> None:

@@ -184,7 +184,7 @@ class EnclosingLeases:
 
     def _list_held(self, protocol: Protocol, *, skip_stalled: bool = False) -> list[Resource]:
         leases = [lease for lease in self._leases if not (skip_stalled and lease in self._stalled)]
-        leases = [lease for lease in leases if lease.held and is_same_party(lease._protocol, protocol)]  # noqa: SLF001 - package-private
+        leases = [lease for lease in leases if lease.held and is_same_party(lease._protocol, protocol)]
         return [resource for lease in leases for resource in lease.resources]
 
     def _make_error(self, wanted: str, held: Resource, detail: str = "") -> LockMisused:
@@ -201,7 +201,7 @@ def is_same_party(left: Protocol, right: Protocol) -> bool:
     """Return whether two clients act for one caller. With two explicit ones, a program plays both sides on purpose."""
     if left is not right and left not in default_protocols and right not in default_protocols:
         return False
-    first, second = (each._requests.tracker.cluster for each in (left, right))  # noqa: SLF001 - internal to the client
+    first, second = (each._requests.tracker.cluster for each in (left, right))
     return first == second if first and second else not set(left.endpoints).isdisjoint(right.endpoints)
 
 

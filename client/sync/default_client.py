@@ -109,4 +109,4 @@ def acquire(resources: list[Resource], ttl: Duration | None, wait: Duration | No
     """Acquire a lease with the default client, on behalf of an adapter."""
     client = ClientRef(LeaseClient).get()
     options: AcquireOptions[Lease] = parse_acquire_options(resources, ttl, wait, allow_async=False)
-    return client._acquire(options)  # noqa: SLF001 - package-private
+    return client._acquire(options)

@@ -28,7 +28,7 @@ def explain_denial(client: AdminClient, claim: Claim | ClaimAny, denial: Denied)
     # Otherwise the holder may hold a parent. That is worth a lookup only for a path with several segments.
     paths = denial.paths if is_below else [each.path for each in claim.resources if denial.holder and each.path[1:]]
     relative = ""
-    if paths and client._connection.admit_lookup():  # noqa: SLF001 - package-private
+    if paths and client._connection.admit_lookup():
         relative = look_up_relative(client, claim.resources, paths[0], denial.token)
     if isinstance(claim, ClaimAny):  # the denial's own reason covers only one name of the pool
         reason = "the names are held, or awaited by earlier callers"
@@ -44,7 +44,7 @@ def explain_denial(client: AdminClient, claim: Claim | ClaimAny, denial: Denied)
 
 def is_caused_by_restore(client: AdminClient, error: AcquireTimeout, path: tuple[str, ...]) -> bool:
     """Return whether a restore has kept a path from being granted. After a wait, that takes a request."""
-    if (known := error._is_caused_by_restore) is not None:  # noqa: SLF001 - package-private
+    if (known := error._is_caused_by_restore) is not None:
         return known
     result = _look_up(client, ListTombstones(client.namespace, path, 0))
     records = result.records if isinstance(result, RecordPage) else ()
@@ -65,7 +65,7 @@ def look_up_relative(client: AdminClient, wanted: Sequence[Resource], path: tupl
 
 def _look_up(client: AdminClient, query: Operation) -> Result | None:
     try:
-        timeout_ms = min(LOOKUP_TIMEOUT_MS, client._connection.request_timeout_ms)  # noqa: SLF001 - package-private
-        return client._execute(query, now_ms() + timeout_ms)  # noqa: SLF001 - package-private
+        timeout_ms = min(LOOKUP_TIMEOUT_MS, client._connection.request_timeout_ms)
+        return client._execute(query, now_ms() + timeout_ms)
     except LessorError:  # the denial stands, even if the service is down or the access key may not see the blocker
         return None

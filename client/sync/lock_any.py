@@ -72,12 +72,7 @@ def lock_any(
         keeper=keeper,
         allow_async=False,
     )
-    return _PoolLock(
-        ClientRef(LeaseClient) if client is None else client._ref(),  # noqa: SLF001 - package-private
-        pool,
-        count,
-        options,
-    )
+    return _PoolLock(ClientRef(LeaseClient) if client is None else client._ref(), pool, count, options)
 
 
 class _PoolLock(Lock):
@@ -108,7 +103,7 @@ class _PoolLock(Lock):
         """Return whether too many names are held. This takes a request for each name, until enough are free."""
         client, deadline_ms, free = self._client.get(), to_deadline(timeout), 0
         for resource in self._pool.resources:
-            free += not client._is_held([resource], deadline_ms)  # noqa: SLF001 - package-private
+            free += not client._is_held([resource], deadline_ms)
             if free == self._count:
                 return False
         return True
@@ -125,14 +120,14 @@ class _PoolLock(Lock):
 
     def _acquire_lease(self, hold: Hold[Lease], wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         client = self._client.get()
-        claim = self._pool.to_claim(client._make_claim(options), self._count)  # noqa: SLF001 - package-private
-        connection = client._connection  # noqa: SLF001 - package-private
+        claim = self._pool.to_claim(client._make_claim(options), self._count)
+        connection = client._connection
         wait.run_soon = connection.run_soon
         wait.enclosing = task_leases.find_enclosing(hold.task_id, client.namespace, options.wait_ms)
         if wait.enclosing is not None:
             wait.enclosing.check_any(connection.protocol, claim)
         self._waits[wait] = None
-        lease = client._claim(  # noqa: SLF001 - package-private
+        lease = client._claim(
             options, on_acquired=functools.partial(self._grant, hold), wait=wait, required=True, pool_claim=claim
         )
         assert lease is not None

@@ -33,7 +33,7 @@ def take_permits(
     client: LeaseClient, resources: tuple[Resource, ...], windows_ms: tuple[int, ...], wait_ms: int, *, for_block: bool
 ) -> tuple[Permit, ...]:
     """Take a permit for each resource, or raise without having taken any. Only a block can use its `Permit`."""
-    connection, namespace, tools = client._connection, client.namespace, telemetry.instruments  # noqa: SLF001 - package-private
+    connection, namespace, tools = client._connection, client.namespace, telemetry.instruments
     claim: Claim | ClaimPermits
     if len(resources) > 1:
         check_operation(claim := ClaimPermits(namespace, resources, client.holder, wait_ms, windows_ms))
@@ -47,7 +47,7 @@ def take_permits(
     try:
         status = (_wait if wait_ms else _try_unless_flooded)(connection, claim, marks)
         if for_block and not status.permits:
-            warn_about_old_nodes(",".join(client._config.endpoints))  # noqa: SLF001 - package-private
+            warn_about_old_nodes(",".join(client._config.endpoints))
         pairs = zip(resources, status.permits or (None,), strict=True)
         permits = tuple([Permit(client, namespace, resource, info) for resource, info in pairs])
         if span is not None:

@@ -32,7 +32,7 @@ class PoolSearch:
     def __init__(self, client: LeaseClient, pool: Pool, options: AcquireOptions[Lease]) -> None:
         self.candidates = Candidates(pool)
         self._client = client
-        self._connection = client._connection  # noqa: SLF001 - package-private
+        self._connection = client._connection
         self._pool = pool
         self._options = options
         self._swept_at = time.monotonic()
@@ -64,14 +64,14 @@ class PoolSearch:
         )
 
     def _make_claim(self, paths: list[Path], *, any_of: bool) -> Claim:
-        claim = self._client._make_claim(self._options)  # noqa: SLF001 - package-private
+        claim = self._client._make_claim(self._options)
         return replace(claim, resources=tuple(map(Resource, paths)), wait_ms=0, chain=0, any_of=any_of)
 
     def _accept(self, paths: list[Path], on_acquired: Callable[[Lease], object], result: AcquireResult) -> Lease | None:
         if not isinstance(result, LeaseRecord):
             self.candidates.drop(paths)
             return None
-        lease = Lease(self._connection, result, on_lost=self._options.on_lost, keeper=self._options.keeper)._traced()  # noqa: SLF001 - package-private
+        lease = Lease(self._connection, result, on_lost=self._options.on_lost, keeper=self._options.keeper)._traced()
         on_acquired(lease)
         self.candidates.drop(paths, result.path)
         return lease
@@ -79,12 +79,12 @@ class PoolSearch:
     def make_watch(self) -> Watch:
         """Return the watch for `follow`, which the caller must close. It costs nothing until then."""
         watch = self._client.watch(self._pool.parent, below=True)
-        watch._state.is_wanted = self._pool.may_free_name  # noqa: SLF001 - package-private
+        watch._state.is_wanted = self._pool.may_free_name
         return watch
 
     def follow(self, watch: Watch, deadline: Deadline) -> None:
         """Wait until there may be new candidates. The first call only starts the watch, and a sweep to go with it."""
-        state = watch._state  # noqa: SLF001 - package-private
+        state = watch._state
         if not state.has_started:
             self._sweep()
             watch.__enter__()

@@ -1,8 +1,6 @@
 # Generated from client/aio/rate_limit.py by tools/make_blocking.py: edit that file, then run `make format`.
 """A limit on how often something may start, as an exact sliding window of permits."""
 
-# ruff: noqa: SLF001 - the classes of this module share their fields
-
 from __future__ import annotations
 
 import functools

@@ -45,4 +45,4 @@ class Relay:
                 self._connection.sleep(RETRY_S)
 
     def close(self) -> None:
-        self._watch._close(None)  # noqa: SLF001 - package-private
+        self._watch._close(None)

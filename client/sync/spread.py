@@ -113,7 +113,7 @@ def spread(
     function = find_list_function(shards, allow_async=False)
     if until is not None and not callable(getattr(until, "is_set", None)):
         raise BadRequest(f"until must be an event, got {until!r:.80}")
-    client = (ClientRef(LeaseClient) if client is None else client._ref()).get()  # noqa: SLF001 - package-private
+    client = (ClientRef(LeaseClient) if client is None else client._ref()).get()
     terms = parse_terms(
         name,
         namespace=client.namespace,
@@ -123,4 +123,4 @@ def spread(
         settle=settle,
         overdue_after=overdue_after,
     )
-    SpreadRunner(client._connection, terms, handler).run(shards, function, until)  # noqa: SLF001 - package-private
+    SpreadRunner(client._connection, terms, handler).run(shards, function, until)

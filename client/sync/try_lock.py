@@ -43,13 +43,13 @@ class TryLock(BlockingOnly):
             raise LockMisused("this try_lock has already been used; call try_lock again for each block") from None
         self._statement.manual = statement.manual
         try:
-            return self._lock._enter_statement(self._statement, call_site)  # noqa: SLF001 - package-private
+            return self._lock._enter_statement(self._statement, call_site)
         except AcquireTimeout as error:
             if error.indefinite:  # the service did not respond, so the lock may be free
                 raise
             self._statement.entry = None
             if is_caused_by_nesting(error):  # the block will assume that another caller is doing its work
-                path = self._lock._options.resources[0].path  # noqa: SLF001 - package-private
+                path = self._lock._options.resources[0].path
                 warn_about_nesting("try_lock", path, f"try_lock got no lease, because {error}")
             return None
 
@@ -70,4 +70,4 @@ class TryLock(BlockingOnly):
         **_: object,
     ) -> None:
         if self._statement.entry is not None:
-            self._lock._exit_statement(exc_type, error, traceback, self._statement)  # noqa: SLF001 - package-private
+            self._lock._exit_statement(exc_type, error, traceback, self._statement)

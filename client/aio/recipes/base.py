@@ -11,4 +11,4 @@ class Recipe:
     _client: LeaseClient
 
     def __getstate__(self) -> dict[str, Any]:
-        return vars(self) | {"_client": self._client._for_pickle()}  # noqa: SLF001 - package-private
+        return vars(self) | {"_client": self._client._for_pickle()}

@@ -52,7 +52,7 @@ class _Block(Hold[Lease], Turn):
 
     def leave(self, *, failed: bool) -> None:
         if self.manual and self.is_active:
-            self.lease._raw_record.handle = None  # noqa: SLF001 - package-private
+            self.lease._raw_record.handle = None
         self.exited = True
         self.cache.leave(self, now_ms(), failed=failed)
         self.owner = None
@@ -64,7 +64,7 @@ class _Block(Hold[Lease], Turn):
         was_held = self.is_active and self.lease.held
         self.abort()
         if was_held:  # the collector may have interrupted a log handler
-            self.lease._connection.run_soon(partial(warn_about_collection, self.lease.path))  # noqa: SLF001 - package-private
+            self.lease._connection.run_soon(partial(warn_about_collection, self.lease.path))
 
 
 def _make_handle(lease: Lease, handle: Lease | None) -> Lease:
@@ -127,7 +127,7 @@ class CachedLock(BaseLock):
         check_name_and_ttl(name, ttl)
         options: AcquireOptions[Lease] = parse_acquire_options(name, ttl, timeout, allow_async=True)
         super().__init__()
-        self._client = client._ref()  # noqa: SLF001 - package-private
+        self._client = client._ref()
         self._options = replace(options, outlives_task=True)
         self._idle_ms, self._tenure_ms = to_milliseconds(idle, "idle"), to_milliseconds(tenure, "tenure")
         self._key = (options.resources[0].path, options.ttl_ms, self._idle_ms, self._tenure_ms)
@@ -146,7 +146,7 @@ class CachedLock(BaseLock):
 
     async def _enter_statement(self, statement: WithStatement, call_site: CallSite) -> Lease:
         client = self._client.get()
-        connection = client._connection  # noqa: SLF001 - package-private
+        connection = client._connection
         protocol = connection.ensure_running()
         cache: LeaseCache[Lease] | None = protocol.lease_caches.get(self._key)
         if cache is None:  # if two threads each create one, the service still lets only one hold the lease
@@ -163,7 +163,7 @@ class CachedLock(BaseLock):
             lease = cache.reuse(now_ms())
             if lease is None or was_released(lease):
                 lease = await self._replace_lease(client, cache, start_ms, waited=waited)
-            lease._raw_record.acquirer = refer_to_thread()  # noqa: SLF001 - an earlier block may have acquired it
+            lease._raw_record.acquirer = refer_to_thread()  # an earlier block may have acquired it
             block.grant(lease)
             statement.entry = block
             task_leases.register(block.task_id, block, call_site)
@@ -192,10 +192,10 @@ class CachedLock(BaseLock):
         try:
             block = self._find_for_exit(statement)
             lease = block.lease
-            lost, _ = lease._prepare_release("the `with` block ended")  # noqa: SLF001 - package-private
-            if (before_release := lease._before_release) is not None:  # noqa: SLF001 - the next block may start now
+            lost, _ = lease._prepare_release("the `with` block ended")
+            if (before_release := lease._before_release) is not None:  # the next block may start now
                 before_release()
-            record = lease._raw_record  # noqa: SLF001 - package-private
+            record = lease._raw_record
             record.acquirer = record.block_task_id = None  # nothing works under it until the next block
             block.leave(failed=error is not None)
         except BaseException as failure:  # a signal handler may have raised before the next turn was woken
@@ -211,11 +211,11 @@ class CachedLock(BaseLock):
         return cast("_Block", self._holds.find_for_exit(statement, current_task_id, self._options.resources))
 
     async def _wait_for_turn(self, client: LeaseClient, block: _Block, start_ms: int) -> None:
-        cache, connection, wait_ms = block.cache, client._connection, self._options.wait_ms  # noqa: SLF001 - package-private
+        cache, connection, wait_ms = block.cache, client._connection, self._options.wait_ms
         first = cache.first
         if isinstance(first, _Block) and first is not block and first.is_running_in(block.task_id):
             raise LockMisused(f"{self._name} is already held by the caller; a cached lock cannot be nested")
-        client._check_nesting(self._options)  # noqa: SLF001 - the blocks ahead may be waiting for the caller
+        client._check_nesting(self._options)  # the blocks ahead may be waiting for the caller
         latch = connection.make_latch()
         block.wake = latch.open
         while cache.first is not block:
@@ -232,7 +232,7 @@ class CachedLock(BaseLock):
         """Release the cached lease, and queue for a new one behind any other waiters."""
 
         def keep(lease: Lease) -> None:
-            cache.keep(lease, lease._record, now_ms())  # noqa: SLF001 - package-private
+            cache.keep(lease, lease._record, now_ms())
 
         options, deadline_ms = self._options, start_ms + self._options.wait_ms
         while True:
@@ -240,7 +240,7 @@ class CachedLock(BaseLock):
             if options.wait_ms not in (0, FOREVER):
                 options = replace(options, wait_ms=max(1, deadline_ms - now_ms()))
             try:
-                lease = await client._acquire(options, on_acquired=keep)  # noqa: SLF001 - package-private
+                lease = await client._acquire(options, on_acquired=keep)
             except Unavailable as error:
                 if not waited or now_ms() < deadline_ms:
                     raise
@@ -257,7 +257,7 @@ class CachedLock(BaseLock):
         """Try to save a grant that arrived late, or only looks old after a failover. A new claim would queue last."""
         timeout = max(0.001, min(lease.remaining(), (deadline_ms + WITHDRAW_GRACE_MS - now_ms()) / 1000))
         with suppress(LeaseLost, Unavailable, ServiceBusy):
-            if lease._record.ttl_ms:  # noqa: SLF001 - package-private
+            if lease._record.ttl_ms:
                 await lease.renew(timeout=timeout)
             else:
                 await client.ping(timeout)

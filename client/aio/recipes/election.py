@@ -60,7 +60,7 @@ class Leadership:
         return await self.lease.release(timeout=timeout)
 
     async def __aenter__(self) -> Self:
-        self.lease._raw_record.block_task_id = current_task_id()  # noqa: SLF001 - package-private
+        self.lease._raw_record.block_task_id = current_task_id()
         return self
 
     async def __aexit__(

@@ -257,7 +257,7 @@ class _Job:
             )
             try:
                 async with lock as lease:  # an exit stack would hide from nested locks that this block is executing
-                    marks = UnusedMarks(client._connection.run_soon)  # noqa: SLF001 - package-private
+                    marks = UnusedMarks(client._connection.run_soon)
                     previous = _job_lease.set(lease)
                     try:
                         start = await mark_start(client, [path], min_hold_ms, period, marks)
@@ -306,7 +306,7 @@ class _Job:
     async def _skip_blocked(self, client: LeaseClient, path: tuple[str, ...], error: AcquireTimeout) -> Skipped:
         """Skip a call that did not get the lock. If a restore or a relative is the cause, no host runs the job."""
         if await is_caused_by_restore(client, error, path):
-            endpoints = ",".join(client._config.endpoints)  # noqa: SLF001 - package-private
+            endpoints = ",".join(client._config.endpoints)
             log.warning("skipped the job %s: %s", format_name(path), explain_restore(client.namespace, path, endpoints))
             return SKIPPED
         cause, is_nested = str(error), is_caused_by_nesting(error)

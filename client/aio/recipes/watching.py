@@ -8,5 +8,5 @@ from ..watch import Watch
 
 def wake_only_for(watch: Watch, *, is_wanted: Callable[[Event], bool]) -> Watch:
     """Make `watch` poll only for wanted events, and return it. It still yields the others, but after a later poll."""
-    watch._state.is_wanted = is_wanted  # noqa: SLF001 - not part of the public API
+    watch._state.is_wanted = is_wanted
     return watch

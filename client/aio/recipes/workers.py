@@ -54,7 +54,7 @@ class Workers:
     ) -> None:
         self._capacity = check_count("capacity", capacity)
         pool = parse_pool(names)
-        self._connection = client._connection  # noqa: SLF001 - package-private
+        self._connection = client._connection
         self._search = PoolSearch(client, pool, parse_acquire_options(pool.resources[0], ttl, 0, allow_async=True))
         self._watch = self._search.make_watch()
         self._tasks: list[_Task] = []
@@ -89,7 +89,7 @@ class Workers:
             except BaseException:  # the caller may never come back for the new tasks
                 self._search.candidates.add_all()
                 while len(self._won) > earlier:
-                    self._won.pop()._release_in_background()  # noqa: SLF001 - package-private
+                    self._won.pop()._release_in_background()
                 raise
             if self._is_closed():
                 break
@@ -133,7 +133,7 @@ class Workers:
     def _keep(self, lease: Lease) -> None:
         task = _Task(lease)
         if self._is_in_block:  # an interruption can skip the block's exit
-            self._connection.release_on_collect(task, lease._record)  # noqa: SLF001 - package-private
+            self._connection.release_on_collect(task, lease._record)
         self._tasks.append(task)
         self._won.append(lease)
 
@@ -143,7 +143,7 @@ class Workers:
         try:
             latches = [connection.make_latch() for _ in leases]
             for lease, latch in zip(leases, latches, strict=True):
-                lease._begin_release(on_done=partial(_ignoring_result, latch.open))  # noqa: SLF001 - package-private
+                lease._begin_release(on_done=partial(_ignoring_result, latch.open))
             # A loss shows on the task's own lease, and in the log.
             # If there is no response, the client keeps retrying in the background, or else the leases expire.
             timeout_s = connection.request_timeout_ms / 1000
@@ -152,7 +152,7 @@ class Workers:
                 await latch.wait_open(deadline.remaining_at_most(timeout_s))
         except BaseException:
             for lease in leases:
-                lease._release_in_background()  # noqa: SLF001 - package-private
+                lease._release_in_background()
             raise
 
     def _is_closed(self) -> bool:

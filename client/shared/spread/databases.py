@@ -73,7 +73,7 @@ def _separate_sessions(cleanups: ExitStack, on_error: OnError) -> None:
     """
     if not (extensions := _find_extensions()):
         return
-    callers = sys.modules["flask.globals"].app_ctx._get_current_object()  # noqa: SLF001 - public, despite its name
+    callers = sys.modules["flask.globals"].app_ctx._get_current_object()  # public, despite its name
     variables = [variable for variable, value in copy_context().items() if value is callers]
     if not variables:
         raise RuntimeError("this version of Flask is not supported, so use `with app.app_context()` in each handler")

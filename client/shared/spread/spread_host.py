@@ -129,7 +129,7 @@ class SpreadHost:
 
     def stop_handler(self, run: Run) -> None:
         if (shard := self._shards.get(run)) is not None:
-            run_inline(shard._stop.set)  # noqa: SLF001 - module-private
+            run_inline(shard._stop.set)
 
     def watch_members(self, *, is_wanted: bool) -> None:
         self._defer(partial(self._set_member_watch, is_wanted=is_wanted))

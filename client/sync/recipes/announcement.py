@@ -51,9 +51,9 @@ class Announcement(Recipe):
         """
         if self._entry is not None:
             raise LockMisused("this announcement is already in use; call party.announce() for each block")
-        client = self._client._ref().get()  # noqa: SLF001 - package-private
+        client = self._client._ref().get()
         try:
-            client._acquire(self._options, on_acquired=partial(self._keep, client))  # noqa: SLF001 - package-private
+            client._acquire(self._options, on_acquired=partial(self._keep, client))
         except BaseException:
             self._leave_in_background()
             raise
@@ -65,31 +65,31 @@ class Announcement(Recipe):
     ) -> None:
         """Leave the party. If the service does not respond within two seconds, that continues in the background."""
         try:
-            if self._entry is not None and not self._entry[0]._is_inherited():  # noqa: SLF001 - package-private
+            if self._entry is not None and not self._entry[0]._is_inherited():
                 lease, standing = self._entry
                 with suppress(LessorError):  # the client is closed, which has ended the membership too
-                    lease._connection.request(lambda on_done, **_: standing.stop(partial(on_done, None)))  # noqa: SLF001 - package-private
+                    lease._connection.request(lambda on_done, **_: standing.stop(partial(on_done, None)))
         finally:
             self._leave_in_background()
 
     def _keep(self, client: LeaseClient, lease: Lease) -> None:
-        connection = lease._connection  # noqa: SLF001 - package-private
+        connection = lease._connection
         member_log = _MemberLog(lease.path)
         standing = StandingClaim(
             connection.protocol,
-            client._make_claim(replace(self._options, wait_ms=FOREVER, outlives_task=True)),  # noqa: SLF001 - package-private
+            client._make_claim(replace(self._options, wait_ms=FOREVER, outlives_task=True)),
             subscribe=make_subscriber(connection, Lease),
             on_change=member_log.on_change,
             on_error=member_log.on_error,
         )
         self._entry = lease, standing
-        connection.run_soon(partial(standing.start, lease._record))  # noqa: SLF001 - package-private
+        connection.run_soon(partial(standing.start, lease._record))
 
     def _leave_in_background(self) -> None:
         if self._entry is not None:
             lease, standing = self._entry
-            if not lease._is_inherited():  # noqa: SLF001 - package-private
-                lease._connection.run_soon(standing.stop)  # noqa: SLF001 - package-private
+            if not lease._is_inherited():
+                lease._connection.run_soon(standing.stop)
             self._entry = None
 
 

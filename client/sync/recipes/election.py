@@ -61,7 +61,7 @@ class Leadership:
         return self.lease.release(timeout=timeout)
 
     def __enter__(self) -> Self:
-        self.lease._raw_record.block_task_id = current_task_id()  # noqa: SLF001 - package-private
+        self.lease._raw_record.block_task_id = current_task_id()
         return self
 
     def __exit__(

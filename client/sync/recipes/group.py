@@ -96,13 +96,13 @@ class Group(Recipe):
             resources, self._ttl, 0, data=data, holder=member, auto_renew=auto_renew, on_lost=on_lost, allow_async=False
         )
         try:
-            return self._client._acquire(options, wait=Wait(deadline_ms))  # noqa: SLF001 - package-private
+            return self._client._acquire(options, wait=Wait(deadline_ms))
         except NoSuchSemaphore:
             raise NoSuchGroup(f"{self!r} does not exist") from None
         except AcquireTimeout as error:
             if error.indefinite:
                 raise
-            views = self._client._describe(self._members, deadline_ms)  # noqa: SLF001 - package-private
+            views = self._client._describe(self._members, deadline_ms)
             if all(other.holder != member for other in list_members(views, self._members)):
                 raise
             raise MemberExists(f"{member!r} is already a member of {self!r}") from None

@@ -78,12 +78,12 @@ def choose_period(
     if (wait_ms := period.find_early_wait_ms(called_ms, read_wall_ms(), min(ages_ms))) is None:
         return period, True
     # With the period in the key, a call that is stranded in a stopped event loop cannot affect later periods.
-    key = (frozenset(client._config.endpoints), client.namespace, tuple(jobs), period)  # noqa: SLF001 - package-private
+    key = (frozenset(client._config.endpoints), client.namespace, tuple(jobs), period)
     call, seconds = object(), wait_ms / 1000
     try:
         if wait_ms and early_calls.setdefault(key, call) is not call:
             return period, True
-        client._connection.sleep(seconds)  # noqa: SLF001 - package-private
+        client._connection.sleep(seconds)
     finally:
         if early_calls.get(key) is call:
             del early_calls[key]
@@ -132,7 +132,7 @@ def mark_start(
     start = _set_marks(client, jobs, min_hold_ms, period, claims, marks)
     for claim in () if start is Start.ALLOWED else claims:  # wait for this, because the caller may try again
         with suppress(LessorError):  # if the mark stays, this counts as a run that failed
-            client._execute(Cancel(claim))  # noqa: SLF001 - package-private
+            client._execute(Cancel(claim))
     return start
 
 
@@ -168,8 +168,8 @@ def _set_marker(client: LeaseClient, paths: list[tuple[str, ...]], duration_ms: 
     lease = client.try_acquire(resources, duration_ms / 1000, data=data, detached=True, auto_renew=False)
     if lease is None:
         return 0
-    marks.add(lease._release_in_background)  # noqa: SLF001 - package-private
-    return lease._record.claim  # noqa: SLF001 - package-private
+    marks.add(lease._release_in_background)
+    return lease._record.claim
 
 
 def _set_mark(
@@ -183,7 +183,7 @@ def _set_mark(
     resources = tuple(map(Resource, paths))
     claim = Claim(client.namespace, resources, client.holder, data, 0, 0, detached=False, mark_ms=duration_ms)
     check_operation(claim)
-    return client._connection.acquire(claim, DEFAULT_TERMS, convert=to_number, wait=wait)  # noqa: SLF001 - package-private
+    return client._connection.acquire(claim, DEFAULT_TERMS, convert=to_number, wait=wait)
 
 
 def find_start(client: LeaseClient, path: tuple[str, ...]) -> LeaseView | None:

@@ -251,7 +251,7 @@ class _Job:
             )
             try:
                 with lock as lease:  # an exit stack would hide from nested locks that this block is executing
-                    marks = UnusedMarks(client._connection.run_soon)  # noqa: SLF001 - package-private
+                    marks = UnusedMarks(client._connection.run_soon)
                     previous = _job_lease.set(lease)
                     try:
                         start = mark_start(client, [path], min_hold_ms, period, marks)
@@ -300,7 +300,7 @@ class _Job:
     def _skip_blocked(self, client: LeaseClient, path: tuple[str, ...], error: AcquireTimeout) -> Skipped:
         """Skip a call that did not get the lock. If a restore or a relative is the cause, no host runs the job."""
         if is_caused_by_restore(client, error, path):
-            endpoints = ",".join(client._config.endpoints)  # noqa: SLF001 - package-private
+            endpoints = ",".join(client._config.endpoints)
             log.warning("skipped the job %s: %s", format_name(path), explain_restore(client.namespace, path, endpoints))
             return SKIPPED
         cause, is_nested = str(error), is_caused_by_nesting(error)

@@ -81,7 +81,7 @@ class StableLeadership:
     def _confirm(self, observation: Observation[Leader | None]) -> None:
         """The watcher learns of a change only after a delay, and not at all while this process is paused."""
         with suppress(LessorError):  # without a response, no change is known
-            if not is_same_leader(observation._fetch(), self.leader):  # noqa: SLF001 - package-private
+            if not is_same_leader(observation._fetch(), self.leader):
                 self._change = leader_changed_error(self.leader)
                 self.changed.set()
 
