@@ -350,8 +350,8 @@ def connect(
     order, so an earlier one finds the leases already released.
 
     Once the service has been unreachable for about one `request_timeout`, calls that do not wait for a holder try for
-    only 250 ms, until one gets through. Asynchronous views under WSGI never fail faster in this way, because each
-    request gets a new client.
+    only 250 ms, until one gets through. `read_register` never fails faster in this way. Nor do asynchronous views under
+    WSGI, because each request gets a new client.
 
     Leases that are lost for the same reason within a second share one line in the log, which names the first ten. A
     lease with both `detached=True` and `auto_renew=False` is meant to expire or to be handed over, so its end is logged

@@ -67,8 +67,8 @@ def prepare_decorator(
     if skips_repeats and is_generator_function(function):
         raise BadRequest(
             f"{_get_name(function)} is not a plain function, so its body would run after it has been recorded as run; "
-            "return the result instead of yielding it, and for later callers to get that, use once with replay=True. A "
-            "pytest fixture that runs only once cannot have a teardown"
+            "decorate a function that consumes it before returning. In a pytest fixture, return the result instead of "
+            "yielding it, and pass replay=True to once; such a fixture cannot have a teardown"
         )
     check_decorated(function, allow_async=allow_async, holds_lease=holds_lease)
     if callable(name):

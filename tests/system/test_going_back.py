@@ -20,7 +20,8 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(
-    scope="module", params=["0.12.0", *[pytest.param(it, marks=pytest.mark.deep) for it in ("0.11.0", "0.10.0")]]
+    scope="module",
+    params=["0.13.0", *[pytest.param(it, marks=pytest.mark.deep) for it in ("0.12.0", "0.11.0", "0.10.0")]],
 )
 def release(request):
     return request.param

@@ -363,7 +363,7 @@ def test_releases_are_not_ordered_as_text(older: str, newer: str) -> None:
     for joining, running in ((older, newer), (newer, older)):
         member = status(1, version=f"{running}.0", state_version=STATE_VERSIONS[running])
         reason = describe_old_release(status(2, **EMPTY, version=f"{joining}.0"), member)
-        assert bool(reason) == (joining == older and newer not in ("0.11", "0.12", "0.13"))  # same state version
+        assert bool(reason) == (joining == older and newer not in ("0.11", "0.12", "0.13", "0.14"))  # same version
 
 
 def test_every_superseded_state_version_has_a_release() -> None:
