@@ -50,7 +50,7 @@ def merge_queues(queues: Iterable[Queue]) -> tuple[Queue, ...]:
     merged: dict[Location, Queue] = {}
     for queue in queues:
         location = queue.namespace, queue.path
-        other = merged.get(location, Queue(*location, 0, 0.0))
+        other = merged.get(location, Queue(*location, waiting=0, longest=0.0))
         merged[location] = Queue(*location, other.waiting + queue.waiting, max(other.longest, queue.longest))
     return tuple(sorted(merged.values(), key=lambda queue: -queue.waiting)[:LIST_LENGTH_MAX])
 

@@ -28,7 +28,7 @@ class Ballot(NamedTuple):
         return f"{epoch}:{counter}.{self.node}" if epoch else f"{counter}.{self.node}"
 
 
-NO_BALLOT = Ballot(0, 0)
+NO_BALLOT = Ballot(counter=0, node=0)
 """Lower than any ballot that a node can propose with."""
 
 

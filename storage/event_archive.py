@@ -62,7 +62,7 @@ def load(database: Database, revision: int) -> Head | None:
 def clear(database: Database, revision: int) -> Head:
     """Start an empty archive for the events after `revision`."""
     database.clear(_BATCHES)
-    return _write_head(database, Head(revision, 0, revision, 0, revision))
+    return _write_head(database, Head(start=revision, start_offset=0, last=revision, last_offset=0, upto=revision))
 
 
 def append(database: Database, head: Head, batches: Sequence[tuple[list[EventOrRun], bytes]]) -> Head:

@@ -19,7 +19,7 @@ def end_session(endpoint: str, session: int, timeout: float, key: str = "") -> b
         stack.callback(context.destroy, linger=0)
         socket, monitor = sockets.connect_monitored_dealer(context, endpoint)
         stack.callback(sockets.close_monitor, socket, monitor)
-        request = encode_packet([Request(0, 1, 0, EndSession(session))])
+        request = encode_packet([Request(session=0, number=1, acked_below=0, operation=EndSession(session))])
         deadline = time.monotonic() + timeout
         sent = False
         while time.monotonic() < deadline:

@@ -119,7 +119,9 @@ class ClientConfig:
         check_operation(
             OpenSession(bytes(limits.SESSION_KEY_BYTES), self._session_timeout_ms, self._description, self.namespace)
         )
-        check_operation(Claim(self.namespace, (Resource(("x",)),), self.holder, b"", 0, 0, detached=False))
+        check_operation(
+            Claim(self.namespace, (Resource(("x",)),), self.holder, data=b"", ttl_ms=0, wait_ms=0, detached=False)
+        )
         if (text := find_endpoints(text)[0]) is None:
             raise BadRequest(f"no endpoints: pass them to connect() or set {ENDPOINTS_VARIABLE}, {ENDPOINTS_HINT}")
         self.endpoints = parse_endpoints(text)

@@ -53,7 +53,7 @@ PeerPositions = tuple[tuple[Peer, JournalPosition], ...]
 RANDOM_RANGE: Final = 2**32
 """A boot ID is the boot count times this value, plus a random number below it."""
 
-UNKNOWN_POSITION: Final = JournalPosition(0, 0)
+UNKNOWN_POSITION: Final = JournalPosition(boot=0, commits=0)
 """The position of a journal that does not count its commits yet, as in older releases."""
 
 

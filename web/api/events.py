@@ -131,7 +131,21 @@ def _parse_since(request: Request) -> int | None:
 
 def _make_notice(kind: str, revision: int) -> dict[str, Any]:
     """Return the data of a message that is not a change. Subscribers may take it for one, so it has all the keys."""
-    return serialize_event(Event(revision, 0, 0, kind, "", (), 0, 0, 0, "", 0, wall_ms=time.time_ns() // 1_000_000))
+    event = Event(
+        revision,
+        slot=0,
+        clock_ms=0,
+        kind=kind,
+        namespace="",
+        path=(),
+        claim=0,
+        token=0,
+        session=0,
+        holder="",
+        expires_at_ms=0,
+        wall_ms=time.time_ns() // 1_000_000,
+    )
+    return serialize_event(event)
 
 
 def _format_checkpoint(comment: str, watch: Watch) -> str:

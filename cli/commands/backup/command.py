@@ -156,7 +156,7 @@ def _back_up_stopped_node(options: argparse.Namespace, destination: Destination)
         except OSError as error:
             raise UnusableNode(f"cannot copy {error.filename or data_dir} to {parent}: {error.strerror}") from None
     snapshot = b"".join(next(filter(None, make_snapshot(node.state))).chunks)  # with the timeline, as a node sends it
-    chunk = BackupChunk(0, node.state.applied_upto, 0, len(snapshot), snapshot)
+    chunk = BackupChunk(number=0, slot=node.state.applied_upto, offset=0, total=len(snapshot), data=snapshot)
     header = destination.write(_new_header(node.owner.cluster, node.state.header.cluster), [chunk])
     stale_warning = f"this is the state of node {node.owner.node} when it stopped; recent writes may be missing"
     for warning in (*node.warnings, stale_warning):
@@ -167,4 +167,4 @@ def _back_up_stopped_node(options: argparse.Namespace, destination: Destination)
 def _new_header(cluster: str, identity: int) -> BackupHeader:
     from .... import __version__
 
-    return BackupHeader(cluster, identity, 0, 0, int(time.time()), __version__)
+    return BackupHeader(cluster, identity, slot=0, bytes=0, made_at=int(time.time()), release=__version__)

@@ -51,7 +51,7 @@ class JobStatus:
 def find_unrecorded_start(record: JobRecord, traces: Iterable[MarkInfo | ClaimInfo], clock_ms: int) -> str:
     """Return who has taken the job's lease, or set one of its marks, since its last recorded run, or ""."""
     runs = [run for run in (record.running, record.success, record.failure) if run is not None]
-    latest = max(runs, key=lambda run: run.token, default=JobRun("", 0, 0))
+    latest = max(runs, key=lambda run: run.token, default=JobRun(holder="", token=0, started_ms=0))
     later = [  # a run's own marks have later tokens too
         each
         for each in traces

@@ -181,7 +181,9 @@ def _set_mark(
         return 0 if isinstance(result, Denied) else expect(result, ClaimStatus).claim
 
     resources = tuple(map(Resource, paths))
-    claim = Claim(client.namespace, resources, client.holder, data, 0, 0, detached=False, mark_ms=duration_ms)
+    claim = Claim(
+        client.namespace, resources, client.holder, data, ttl_ms=0, wait_ms=0, detached=False, mark_ms=duration_ms
+    )
     check_operation(claim)
     return client._connection.acquire(claim, DEFAULT_TERMS, convert=to_number, wait=wait)
 

@@ -209,7 +209,9 @@ class AccessControl:
         data = encode(rule)
         if len(data) > limits.DATA_BYTES_MAX:
             return failed(TOO_MANY, "key_rules", limits.KEYS_PER_NAME_MAX, limits.GRANTS_PER_KEY_MAX)
-        record = self._table.lookup(key) or RegisterRecord(self._context.next_record_number(), *key, 0, 0, b"")
+        record = self._table.lookup(key) or RegisterRecord(
+            self._context.next_record_number(), *key, version=0, token=0, data=b""
+        )
         self._context.emit(kind, holder=name)
         record.version, record.data = self._context.header.revision, data
         self._table.put(key, record)

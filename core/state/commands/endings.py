@@ -84,7 +84,17 @@ class Endings:
         if found is None:
             return Done(changed=False)
         lease = ClaimRecord(
-            found.claim, found.namespace, found.resources, found.holder, b"", 0, True, 0, 0, found.token, 0
+            found.claim,
+            found.namespace,
+            found.resources,
+            found.holder,
+            data=b"",
+            session=0,
+            detached=True,
+            ttl_ms=0,
+            since_ms=0,
+            token=found.token,
+            ends_at_ms=0,
         )
         self._context.emit_claim("unblocked", lease, reason=operation.reason)
         for tombstone in (found,) if found.token else self._tombstones.list_pause():

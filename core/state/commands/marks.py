@@ -45,7 +45,14 @@ class MarkCommands:
     def claim(self, operation: Claim | ClaimPermits, session: Session, *, strict: bool) -> Result:
         """Handle a claim that asks for a mark. Every limit is checked now, before any work runs (P15)."""
         if operation.once and (mark := self._marks.find_blocker(operation.namespace, operation.resources)):
-            return ClaimStatus(0, GONE, mark.token, mark.ends_at_ms, 0, cause=causes.ALREADY_MARKED)
+            return ClaimStatus(
+                claim=0,
+                phase=GONE,
+                token=mark.token,
+                expires_at_ms=mark.ends_at_ms,
+                waiters_ahead=0,
+                cause=causes.ALREADY_MARKED,
+            )
         if self._scheduler.permits.is_throttled(operation):
             self._context.stats.permit_refusals += 1
             return self._throttle(operation)

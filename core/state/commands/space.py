@@ -104,6 +104,7 @@ class SpaceChecker:
             case Claim() | ClaimPermits() if operation.mark_ms and self._permits.is_throttled(operation):
                 return 0
             case Claim(namespace, resources, holder, data) | ClaimPermits(namespace, resources, holder, data=data):
+                # Under a byte quota, every lock passes here, and keywords would be slower.
                 records = [(resource,) for resource in resources] if operation.mark_ms else [resources]
                 return sum(
                     [
@@ -119,10 +120,12 @@ class SpaceChecker:
             case Amend(number, replace_data=True, data=data) if number in self._claims.by_number:
                 return len(data) - len(self._claims.by_number[number].data)
             case PutRegister(namespace, path, _, _, data):
-                register = RegisterRecord(0, namespace, path, 0, 0, data, owner)
+                register = RegisterRecord(
+                    number=0, namespace=namespace, path=path, version=0, token=0, data=data, owner=owner
+                )
                 return _net_growth(self._registers.table.lookup((namespace, path)), register)
             case CreateSemaphore(namespace, path, _, data) | UpdateSemaphore(namespace, path, data):
-                semaphore = SemaphoreRecord(0, namespace, path, 0, data, owner)
+                semaphore = SemaphoreRecord(number=0, namespace=namespace, path=path, limit=0, data=data, owner=owner)
                 return _net_growth(self._semaphores.table.lookup((namespace, path)), semaphore)
             case Pin(namespace, path, entity) if entity not in (entities := self._pins.get_entities(namespace, path)):
                 pin = PinRecord(0, namespace, path, (*entities, entity), owner)

@@ -59,7 +59,9 @@ class TimelineQueries:
         for row in shown:
             rows_by_key[_get_key(row)].append(row)
         lanes = [
-            self._build_lane(key, rows, time_range, len(keys)) if can_see(*key) else Lane(*key, (), 0, 0)
+            self._build_lane(key, rows, time_range, len(keys))
+            if can_see(*key)
+            else Lane(*key, intervals=(), omitted=0, omitted_until_ms=0)
             for key, rows in rows_by_key.items()
         ]
         losses = [row for row in reversed(shown) if row[OUTCOME] in LOSS_KINDS and row[END] <= time_range.end_ms]

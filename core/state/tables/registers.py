@@ -28,7 +28,9 @@ class Registers:
     def get(self, namespace: str, path: tuple[str, ...]) -> Register:
         """Return a register's contents. A missing register is empty and has version 0."""
         record = self.table.lookup((namespace, path))
-        return Register(record.version, record.token, record.data) if record is not None else Register(0, 0, b"")
+        if record is None:
+            return Register(version=0, token=0, data=b"")
+        return Register(record.version, record.token, record.data)
 
     def version(self, namespace: str, path: tuple[str, ...]) -> int:
         """Return a register's version, or 0 if it does not exist."""
@@ -61,7 +63,9 @@ class Registers:
         if refusal is not None:
             return refusal
         key: Key = (operation.namespace, operation.path)
-        record = self.table.lookup(key) or RegisterRecord(self._context.next_record_number(), *key, 0, 0, b"")
+        record = self.table.lookup(key) or RegisterRecord(
+            self._context.next_record_number(), *key, version=0, token=0, data=b""
+        )
         self._emit("written", operation)
         record.version = self._context.header.revision
         record.token, record.data, record.owner = operation.token, operation.data, self._context.data_owner
