@@ -1,4 +1,4 @@
-"""Deals with the queries of a locked block that a cache or a router keeps from the fenced transaction."""
+"""Handles the queries of a locked block that bypass the fenced transaction, because of a cache or a router."""
 
 import re
 from collections.abc import Callable, Iterator

@@ -22,7 +22,7 @@ from .requests import get_query_flag, get_query_param, list_name_warnings, parse
 from .views import serialize_event, serialize_missed
 
 KEEPALIVE_INTERVAL_S: Final = 15
-"""How long a stream may be silent before a checkpoint is sent to keep proxies from closing the connection."""
+"""How long a stream may be idle before a checkpoint is sent to keep proxies from closing the connection."""
 
 HEADERS: Final = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no"}
 """Disable compression and buffering in proxies such as nginx, since both delay events."""

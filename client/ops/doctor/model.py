@@ -21,7 +21,8 @@ LEVELS: Final = (FAULT, WARNING, GOOD)
 SECURITY: Final = "security"
 WORK: Final = "work"
 ADVISORY_CHECKS: Final = (SECURITY, WORK)
-"""Their warnings never affect the exit code. A trusted network is a supported set-up, and work is not the cluster's."""
+"""Their warnings never affect the exit code. A trusted network is a supported set-up, and a failed job is not a fault
+of the cluster."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -152,7 +152,7 @@ class MarkCommands:
         return self._marks.describe_permit(permit)
 
     def _resize_permit(self, permit: MarkRecord, units: int) -> None:
-        """Change a permit's units. Fewer may let waiters through, and more may leave the first one hopeless."""
+        """Change a permit's units. Fewer may let waiters through, and more may make the first unsatisfiable."""
         shrinks = units < permit.units
         self._marks.resize(permit, units)
         if shrinks:

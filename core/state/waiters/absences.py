@@ -1,7 +1,7 @@
 """Passes over the waiters of a session that has gone, until it returns (P7 in docs/reference/guarantees.md).
 
 `Sessions` records who is unresponsive, and such a session is then granted nothing. All the claims of a session stop or
-start blocking others at once. Only the search for those whose turn has then come is bounded work. The design is in
+start blocking others at once. Only the rescan counts against the entry's budget. The design is in
 docs/internals/decisions/0020-waiting.md.
 """
 
@@ -48,7 +48,7 @@ class Absences:
             self._reconsider(claim)
 
     def on_new_leader(self) -> None:
-        """Forget the evidence against the sessions that have had no leader to answer to."""
+        """Mark the sessions that still owe a response as responsive, since they had no leader to send it to."""
         while (session := self._sessions.first_in_grace()) is not None:
             self._sessions.mark_responsive(session)
             if session.waiters:

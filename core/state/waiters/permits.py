@@ -96,14 +96,14 @@ class PermitWaiters(Waiters):
     def serve_queues(self, namespace: str, resources: Iterable[Resource], *, is_reviewed: bool = False) -> None:
         """Serve the queues of these rate limits, and those that their waiters connect them to, in arrival order.
 
-        `is_reviewed` means that only time has passed, which makes nobody hopeless.
+        `is_reviewed` means that only time has passed, so no waiter can have become unsatisfiable.
         """
         heads: _Heads = []
         self._push_heads(heads, namespace, resources)
         self._serve_heads(heads, namespace, is_reviewed=is_reviewed)
 
     def on_units_returned(self, namespace: str, path: tuple[str, ...]) -> None:
-        """Serve a limit whose units were freed before their time, which may let hopeless waiters fit after all."""
+        """Serve a limit whose units were freed before their time, which may let unsatisfiable waiters fit after all."""
         if self._context.header.version < versions.INDEXED_REVIVALS:
             self.serve_queues(namespace, (Resource(path), *self._revive_all_v10(namespace, path)))
             return
@@ -212,7 +212,7 @@ class PermitWaiters(Waiters):
         self._passed_over.on_rejoined([claim.claim])
 
     def _revive_all_v10(self, namespace: str, path: tuple[str, ...]) -> list[Resource]:
-        """Review all of a limit's hopeless waiters. Return the other limits whose queues they have rejoined."""
+        """Review a limit's waiters that could not fit in time. Return the other limits whose queues they rejoined."""
         hopeless, others = self._marks.window(namespace, path).hopeless or (), dict[tuple[str, ...], Resource]()
         for claim in [self._claims.by_number[number] for number in islice(hopeless, max(0, self._context.budget) + 1)]:
             if self._context.budget <= 0:

@@ -156,7 +156,9 @@ def _grace_survives_failover(*_: Any) -> None:
     pass
 
 
-@_wraps(PingScheduler, "show_life", "a client does not answer an expiry", DisturbedWaiters, **_ending(departure.EXPIRY))
+@_wraps(
+    PingScheduler, "send_keepalive", "a client does not answer an expiry", DisturbedWaiters, **_ending(departure.EXPIRY)
+)
 def _expiry_unanswered(*_: Any) -> None:
     pass
 
