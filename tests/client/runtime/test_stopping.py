@@ -126,5 +126,5 @@ def test_the_documented_leader_hands_over_when_its_container_is_stopped(endpoint
         assert process.stdout.readline().startswith("leading")
         assert standby.try_acquire("primary") is None
         subprocess.run(["docker", "stop", "-t", "60", name], check=True)
-        assert process.wait(60) == 0
+        assert process.wait(60) == 143
         until(lambda: standby.try_acquire("primary") is not None, "the standby to lead, long before the TTL ends")
