@@ -22,7 +22,6 @@ from typing import Any, NamedTuple
 import lessor
 import lessor.aio
 import lessor.recipes.aio
-from lessor.client.shared.task_leases import default_protocols
 
 from ..support.waiting import until
 
@@ -299,7 +298,7 @@ class Crowd:
     def __init__(self, row, size, client, blocker):
         self._row, self._size, self._client, self._blocker = row, size, client, blocker
         self._kind, self._api = KINDS[row.kind], APIS[row.api]()
-        self._protocols = list(default_protocols) if row.is_default else [client._connection.protocol]
+        self._protocol = (self._api.module.default_client() if row.is_default else client)._connection.protocol
 
     async def complete(self):
         if self._kind.make is _rate_limit:  # a lease is not in its way
@@ -317,7 +316,7 @@ class Crowd:
         for task in reversed(self._api.started):  # the worst order for a search from the front
             task.cancel()
         await _join(self._api, asyncio.CancelledError)
-        await _until(lambda: not any(protocol.list_calls() for protocol in self._protocols), "all is withdrawn")
+        await _until(lambda: not self._protocol.list_calls(), "all is withdrawn")
 
     async def cancel_waits(self):
         for lock in await self._queue():
@@ -364,7 +363,7 @@ class Crowd:
 
     async def _queue(self):
         locks = self._start(None)
-        await _until(lambda: sum(map(_count_waiters, self._protocols)) == self._size, "all wait")
+        await _until(lambda: _count_waiters(self._protocol) == self._size, "all wait")
         return locks
 
 
