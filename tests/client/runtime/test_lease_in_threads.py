@@ -30,6 +30,12 @@ def run(url, body):
     asyncio.run(main(), debug=True)
 
 
+async def call_in_thread(function, *arguments):
+    """Call a function in another thread, and let the event loop run the steps that it has scheduled."""
+    await asyncio.to_thread(function, *arguments)
+    await asyncio.sleep(0)  # in Python 3.15, `to_thread` does not yield to the loop if the thread has already finished
+
+
 @pytest.mark.parametrize("use", USES)
 def test_the_step_runs_in_the_event_loop(namespace_url, monkeypatch, use):
     async def body(lease):
@@ -37,7 +43,7 @@ def test_the_step_runs_in_the_event_loop(namespace_url, monkeypatch, use):
         monkeypatch.setattr(
             BaseConnection, "run_step", lambda *arguments: (threads.append(threading.get_ident()), run_step(*arguments))
         )
-        await asyncio.to_thread(USES[use], lease)
+        await call_in_thread(USES[use], lease)
         assert threads == [threading.get_ident()]
 
     run(namespace_url, body)
@@ -47,7 +53,7 @@ def test_progress_from_a_thread_counts(namespace_url):
     async def body(lease):
         before = lease._record.progress_at_ms
         until(lambda: clock.now_ms() > before, "the clock advances", interval=0.001)
-        await asyncio.to_thread(lease.progress)
+        await call_in_thread(lease.progress)
         assert lease._record.progress_at_ms > before
 
     run(namespace_url, body)
