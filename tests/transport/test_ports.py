@@ -25,6 +25,11 @@ from ..support.platforms import needs_linux
 HOST = "127.0.0.1"
 
 
+@pytest.fixture(autouse=True, scope="module")
+def isolate_module() -> None:
+    """Replaces the common fixture, which delays the release of ports that these tests check."""
+
+
 def free_base_port() -> int:
     with reserve_base_port() as base:
         return base

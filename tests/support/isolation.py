@@ -1,0 +1,60 @@
+"""Keeps the clients that a test leaves behind away from the ports of other tests, in this process and in any other.
+
+A client that has outlived its node keeps calling that port. If another test got the port, it would receive those
+requests, and count their connection as one of its own.
+"""
+
+import weakref
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from lessor.client.runtime import process_exit
+from lessor.client.shared import client_ref
+from lessor.client.sync.engine import Engine
+from lessor.transport.ports import ReservedPorts
+
+from .startup.adjustments import PATIENCE_S
+
+
+@contextmanager
+def holding_ports():
+    """Keep every port that is reserved in this block until the block ends, even if its node has stopped."""
+    with ExitStack() as held, pytest.MonkeyPatch.context() as patch:
+
+        def hold(ports):
+            while ports._reservations:
+                held.enter_context(ports._reservations.pop())
+
+        patch.setattr(ReservedPorts, "close", hold)
+        yield
+
+
+@contextmanager
+def stopping_clients():
+    """Stop the clients that were created in this block, and wait until they have closed their sockets.
+
+    Dropping them is not enough. A reference cycle or a traceback keeps a client alive, and even a collected one tries
+    to close its session.
+    """
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(process_exit, "_clients", clients := weakref.WeakSet())
+        try:
+            yield
+        finally:
+            client_ref._pool.clear()
+            for client in list(clients):
+                client.stop_spreads()
+                client.begin_shutdown()
+            for engine in list(process_exit._stopping_engines):
+                _abort(engine)
+
+
+def _abort(engine):
+    """Stop an engine that is closing its session. Without a node, it would try for as long as the tests allow."""
+    if isinstance(engine, Engine):
+        engine._stopping = True
+        engine.wake()
+    else:
+        engine._session_ended = True  # it notices at its next retry
+    engine.join(PATIENCE_S)
