@@ -59,13 +59,13 @@ class Watch(WatchIO):
             ClientClosed: the client was closed.
         """
         deadline = None if timeout is None else self._now() + to_milliseconds(timeout) / 1000
-        async with self._reader_lock():
-            try:
+        try:
+            async with self._reader_lock():
                 return await self._next(deadline)
-            except Closed:
-                return None
-            finally:
-                self._finish_read()
+        except Closed:
+            return None
+        finally:
+            self._finish_close()
 
     async def close(self) -> None:
         """Close the watch and wake its reader. Idempotent."""
@@ -87,13 +87,15 @@ class Watch(WatchIO):
         Raises:
             NotAllowed, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`.
         """
-        async with self._reader_lock():
-            try:
+        try:
+            async with self._reader_lock():
                 await self._open()
                 if not self._state.has_started:
                     await self._poll()
-            except Closed:
-                pass  # the watch was closed concurrently
+        except Closed:
+            pass  # the watch was closed concurrently
+        finally:
+            self._finish_close()
         return self
 
     async def __aexit__(

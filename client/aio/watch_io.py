@@ -107,7 +107,7 @@ class WatchIO:
         if feed is not None and self._finalizer is not None and self._finalizer.detach():
             _close_feed(feed)
 
-    def _finish_read(self) -> None:
+    def _finish_close(self) -> None:
         """Do nothing: `_close` runs in the reader's own thread, so it can close the feed at any time."""
 
     def _reset_after_fork(self) -> None:

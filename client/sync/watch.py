@@ -59,13 +59,13 @@ class Watch(WatchIO):
             ClientClosed: the client was closed.
         """
         deadline = None if timeout is None else self._now() + to_milliseconds(timeout) / 1000
-        with self._reader_lock():
-            try:
+        try:
+            with self._reader_lock():
                 return self._next(deadline)
-            except Closed:
-                return None
-            finally:
-                self._finish_read()
+        except Closed:
+            return None
+        finally:
+            self._finish_close()
 
     def close(self) -> None:
         """Close the watch and wake its reader. Idempotent."""
@@ -87,13 +87,15 @@ class Watch(WatchIO):
         Raises:
             NotAllowed, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`.
         """
-        with self._reader_lock():
-            try:
+        try:
+            with self._reader_lock():
                 self._open()
                 if not self._state.has_started:
                     self._poll()
-            except Closed:
-                pass  # the watch was closed concurrently
+        except Closed:
+            pass  # the watch was closed concurrently
+        finally:
+            self._finish_close()
         return self
 
     def __exit__(

@@ -87,16 +87,15 @@ class WatchIO:
                 self._source.waker.wake()
         if interrupt is not None:
             interrupt(Closed())
-        if self._read_lock.acquire(blocking=False):  # otherwise the reader cleans up
+        self._finish_close()
+
+    def _finish_close(self) -> None:
+        """Close the feed of a closed watch, unless a reader is using it. Each reader calls this after it unlocks."""
+        if self._closed and self._source is not None and self._read_lock.acquire(blocking=False):
             try:
                 self._close_feed()
             finally:
                 self._read_lock.release()
-
-    def _finish_read(self) -> None:
-        """Close the feed if `_close` left that to the reader."""
-        if self._closed:
-            self._close_feed()
 
     def _close_feed(self) -> None:
         with self._lock:

@@ -5,6 +5,7 @@ import random
 import threading
 import time
 from collections.abc import Callable
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -320,6 +321,35 @@ def test_a_watch_closes_at_once_while_no_node_responds() -> None:
         watch.close()
         assert ended.wait(SOON_S)
         reader.join()
+
+
+@pytest.mark.parametrize("read", [lambda watch: watch.__enter__(), lambda watch: watch.next(0)], ids=["start", "next"])
+@pytest.mark.parametrize("moment", ["during its request", "as it returns"])
+def test_a_watch_that_is_closed_during_a_call_closes_its_feed(client, monkeypatch, read, moment):
+    watch, feeds = client.watch("x"), []
+    poll, reader_lock = watch._poll, watch._reader_lock
+
+    def close():
+        feeds.append(watch._source.feed)
+        watch.close()
+
+    def close_and_poll(*arguments):
+        close()
+        poll(*arguments)
+
+    @contextmanager
+    def close_before_unlocking():
+        with reader_lock():
+            yield
+            close()
+
+    if moment == "during its request":
+        monkeypatch.setattr(watch, "_poll", close_and_poll)
+    else:
+        monkeypatch.setattr(watch, "_reader_lock", close_before_unlocking)
+    read(watch)
+    [feed] = feeds
+    assert feed._shared is None
 
 
 @pytest.mark.deep
