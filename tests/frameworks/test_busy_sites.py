@@ -151,6 +151,7 @@ class Site:
             setup = self._files.start_unlisted(f"python busy_{server.removesuffix('-asgi')}.py")
             assert setup.wait(SOON_S) == 0, self._files.read_output(setup)
         self._server: subprocess.Popen[str] = self._files.start_unlisted(SERVERS[server])
+        self._is_gunicorn = SERVERS[server].startswith(GUNICORN)
         self._port = wait_for_port(self._files, self._server)
         self._wait_for_workers(WORKERS)
 
@@ -167,7 +168,7 @@ class Site:
         return connection
 
     def kill_a_worker_in(self, request: str) -> None:
-        """Send the request until its work has begun, because a stall can get it refused. Wait for the replacement."""
+        """Send the request until its work has begun, because a stall can get it refused."""
 
         def has_died() -> bool:
             with suppress(ConnectionError, IncompleteRead):
@@ -176,7 +177,10 @@ class Site:
 
         self._files.write("die", "")
         until(has_died, "a worker dies in the example's work")
-        self._wait_for_workers(WORKERS + 1)
+        # Only gunicorn needs all its workers, since each serves one request at a time. If uvicorn pings a worker as it
+        # dies, it replaces that worker only after the health check's timeout, by which time the TTL has ended.
+        if self._is_gunicorn:
+            self._wait_for_workers(WORKERS + 1)
 
     def burst(self, request: str, seconds: float) -> Counter[int]:
         """Queue a request that needs no lock behind the others. All must be answered in time; count their statuses."""
