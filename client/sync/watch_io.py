@@ -90,14 +90,12 @@ class WatchIO:
         self._finish_close()
 
     def _finish_close(self) -> None:
-        """Close the feed of a closed watch, unless a reader is using it. Each reader calls this after it unlocks."""
-        if self._closed and self._source is not None and self._read_lock.acquire(blocking=False):
-            try:
-                self._close_feed()
-            finally:
-                self._read_lock.release()
+        """Close the feed of a closed watch, unless a reader is using it. Each reader calls this after it unlocks.
 
-    def _close_feed(self) -> None:
+        This does not take the reader lock, which an interruption could leave held. `_open` refuses any later reader.
+        """
+        if not self._closed or self._read_lock.locked():
+            return
         with self._lock:
             source, self._source = self._source, None
         if source is not None:
