@@ -2,6 +2,8 @@
 
 import asyncio
 import gc
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
@@ -70,6 +72,23 @@ def test_a_client_that_outlives_its_node_has_closed_its_sockets_by_the_end(leave
             gc.collect()
         assert not all(dealer.closed for dealer in dealers)
     assert all(dealer.closed for dealer in dealers)
+
+
+@pytest.mark.slow
+def test_a_client_in_the_event_loop_of_another_thread_has_stopped_by_the_end():
+    async def connect(endpoints):
+        client = lessor.aio.connect(endpoints)
+        await client.ping()
+        return client
+
+    with closing(asyncio.new_event_loop()) as loop, ThreadPoolExecutor(1) as pool:
+        pool.submit(loop.run_forever)
+        try:
+            with stopping_clients(), running_node() as node:
+                client = asyncio.run_coroutine_threadsafe(connect(node.endpoints), loop).result(60)
+            assert client._connection._engine._stopped.is_set()
+        finally:
+            loop.call_soon_threadsafe(loop.stop)
 
 
 def test_an_earlier_client_stays_open(node):

@@ -16,6 +16,8 @@ from lessor.transport.ports import ReservedPorts
 
 from .startup.adjustments import PATIENCE_S
 
+_release = ReservedPorts.close
+
 
 @contextmanager
 def holding_ports():
@@ -28,6 +30,11 @@ def holding_ports():
 
         patch.setattr(ReservedPorts, "close", hold)
         yield
+
+
+def release_ports_at_once(monkeypatch):
+    """Suspend `holding_ports` for a test that checks reservations or counts descriptors."""
+    monkeypatch.setattr(ReservedPorts, "close", _release)
 
 
 @contextmanager
@@ -43,10 +50,12 @@ def stopping_clients():
             yield
         finally:
             client_ref._pool.clear()
+            engines = set()  # one that runs in another thread's event loop begins to stop only later
             for client in list(clients):
                 client.stop_spreads()
                 client.begin_shutdown()
-            for engine in list(process_exit._stopping_engines):
+                engines.add(client._engine)
+            for engine in filter(None, engines.union(list(process_exit._stopping_engines))):
                 _abort(engine)
 
 

@@ -1,5 +1,6 @@
 """The faults of the test kit, as a client sees them. A cluster leaves no thread, file or process behind."""
 
+import operator
 import shutil
 import signal
 import socket
@@ -26,6 +27,7 @@ from lessor.testing import Cluster, ClusterFailed
 from lessor.testing.nodes import ProcessNode, ThreadNode
 from lessor.transport.ports import reserve_base_port
 
+from ..support.isolation import release_ports_at_once
 from ..support.processes import has_process_exited, process_state
 from ..support.waiting import until
 
@@ -435,11 +437,12 @@ def _left() -> tuple[int, int]:
 @pytest.fixture
 def nothing_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    release_ports_at_once(monkeypatch)
     with Cluster(1):
         pass  # creates everything that a process creates only once
     before = _left()
     yield
-    until(lambda: _left() <= before, "the threads and files to be gone")
+    until(lambda: all(map(operator.le, _left(), before)), "the threads and files to be gone")
     assert list(tmp_path.iterdir()) == []
 
 

@@ -20,14 +20,15 @@ from lessor.testing.network import ProxyPort
 from lessor.transport import ports
 from lessor.transport.ports import AddressInUse, ReservedPorts, get_ephemeral_range, reserve_base_port
 
+from ..support.isolation import release_ports_at_once
 from ..support.platforms import needs_linux
 
 HOST = "127.0.0.1"
 
 
-@pytest.fixture(autouse=True, scope="module")
-def isolate_module() -> None:
-    """Replaces the common fixture, which delays the release of ports that these tests check."""
+@pytest.fixture(autouse=True)
+def real_reservations(monkeypatch: pytest.MonkeyPatch) -> None:
+    release_ports_at_once(monkeypatch)
 
 
 def free_base_port() -> int:
