@@ -63,7 +63,7 @@ NAMESPACE = "default"
 class StateDriver:
     """A state machine under a single leader, with a manual clock. Each entry takes the next slot."""
 
-    def __init__(self, state: StateMachine | None = None, version: int = versions.FIRST) -> None:
+    def __init__(self, state: StateMachine | None = None, version: int = versions.LATEST) -> None:
         self.state = StateMachine() if state is None else state
         self.term = self.state.header.term
         self.elapsed_ms = self.state.clock_ms - self.state.header.base_ms

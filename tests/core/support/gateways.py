@@ -1,12 +1,14 @@
 """A gateway harness that records its output, and request builders."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, ClientConnection, Effects, Role
 from lessor.core.gateway import ClientMessage, Gateway
 from lessor.core.paxos.peer_policy import NodeSettings
+from lessor.core.wire import versions
 from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (
     FOREVER,
@@ -17,7 +19,7 @@ from lessor.core.wire.commands import (
     Ping,
     Release,
 )
-from lessor.core.wire.messages import Applied, Submit, Tick
+from lessor.core.wire.messages import Applied, Submit, Summary, Tick
 from lessor.core.wire.requests import (
     Notice,
     Request,
@@ -53,8 +55,9 @@ def status(number: int) -> ClaimStatus:
 class GatewayHarness:
     """A gateway that records its responses and submitted commands."""
 
-    def __init__(self) -> None:
+    def __init__(self, version: int = versions.LATEST) -> None:
         self.gateway = Gateway(SETTINGS)
+        self.gateway.step(replace(Summary.empty(), version=version))
         self.sent: list[tuple[ClientConnection, object]] = []
         self.submitted: list[tuple[Ballot, Command]] = []
         self.now_ms = self.busy_ms = 0
