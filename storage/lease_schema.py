@@ -18,6 +18,7 @@ REQUIRED_BY_VERSION: Final = {
     "m012_marks": versions.MARKS,
     "m013_waiting": versions.POOL_WAITS,
     "m014_verifiers": versions.DEATH_REPORTS,
+    "m015_clock_tokens": versions.CLOCK_TOKENS,
 }
 """The state version that requires each deferred migration. Below that version, a node can still be downgraded."""
 
@@ -174,3 +175,9 @@ def m014_verifiers(db: sqlite_utils.Database) -> None:
     """Add the columns that state version 11 requires."""
     for table in ("sessions", "claims"):
         db.table(table).add_column("verifier", int, not_null_default=0)
+
+
+@SCHEMA.migrations()
+def m015_clock_tokens(db: sqlite_utils.Database) -> None:
+    """Add the column that state version 12 requires."""
+    db.table("header").add_column("tokens_may_lag", int, not_null_default=0)

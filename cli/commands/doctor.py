@@ -28,8 +28,9 @@ It also lists what blocks names without a running holder: leases from before a r
 jobs, and pins. Only the first kind is a warning. So is a namespace or a key that has used most of a quota.
 Only the oldest 2,000 marks are searched for jobs, so that list can be incomplete.
 
-It warns if anyone on the network can use the cluster, if a spread has unowned shards or failing handlers, and if a job
-is overdue (docs/operations/work.md). Those warnings never change the exit code, even with --strict.
+It warns if anyone on the network can use the cluster, if fencing tokens are ahead of the clock, if a spread has unowned
+shards or failing handlers, and if a job is overdue (docs/operations/work.md). Those warnings never change the exit
+code, even with --strict.
 
 Each line gives a finding, its cause and the fix, followed by the condition's name if it has one:
 
@@ -40,7 +41,7 @@ Each line gives a finding, its cause and the fix, followed by the condition's na
 "all is well" means that the cluster can grant leases and tolerate as many node failures as its size allows.
 
 With --json, each finding's `check` is one of endpoints, identity, leader, peers, feed, releases, settings, members,
-nodes, progress, clocks, disks, descriptors, security, quotas, names and work.
+nodes, progress, clocks, tokens, disks, descriptors, security, quotas, names and work.
 
 The command is read-only. It finishes within four times --request-timeout plus a few seconds, even if no node responds.
 """

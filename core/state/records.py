@@ -57,7 +57,7 @@ class Sweep:
     lock_delay_ms: int = 0
 
 
-@wire(120, added=6)
+@wire(120, added=7)
 @dataclass(slots=True)
 class StateHeader:
     """Cluster-wide state: the last applied slot, the lease clock and the ID counters.
@@ -74,6 +74,9 @@ class StateHeader:
 
     `start_revision` is the revision that a restore or a single server began with, or 0. Lower revisions belong to
     earlier clusters.
+
+    `tokens_may_lag` means that higher tokens than `last_token` may have been issued, by the cluster that this one was
+    restored from, or by this server before it was reverted to a snapshot. The next token clears it.
     """
 
     applied_upto: int = 0
@@ -91,6 +94,7 @@ class StateHeader:
     sweeps: Annotated[tuple[Sweep, ...], MaxItems(limits.SWEEPS_MAX)] = ()
     grant_from: int = 0
     start_revision: int = 0
+    tokens_may_lag: bool = False
 
     @property
     def is_restored(self) -> bool:

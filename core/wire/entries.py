@@ -21,8 +21,8 @@ class Batch:
     it partially accepted and re-proposed it: it was not chosen in its own term, and its timestamp is not comparable
     with later ones.
 
-    `wall_ms` is the leader's wall clock in milliseconds since the Unix epoch. It is for display only; no decision
-    depends on it.
+    `wall_ms` is the leader's wall clock in milliseconds since the Unix epoch. It is for display, and for raising
+    tokens (see `Context.next_token`). No deadline depends on it.
     """
 
     term: Ballot

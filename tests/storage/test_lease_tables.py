@@ -31,7 +31,7 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.entries import Batch, Lead, Members, Voter
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus
-from lessor.storage import lease_rows, lease_schema, lease_tables
+from lessor.storage import lease_rows, lease_tables
 from lessor.storage.database import append_checksum
 from lessor.storage.directory import DataDirectory
 
@@ -108,6 +108,9 @@ def test_each_migration_waits_for_its_state_version(directory: DataDirectory) ->
         tables.save(state)
         assert tables._database.pending_migration == "m014_verifiers"
         state.header.version = 11
+        tables.save(state)
+        assert tables._database.pending_migration == "m015_clock_tokens"
+        state.header.version, state.header.tokens_may_lag = 12, True
         tables.save(state)
         assert tables._database.pending_migration is None
     assert load(directory).snapshot() == state.snapshot()
@@ -403,7 +406,7 @@ def test_a_save_writes_only_what_changed(directory: DataDirectory, rng: random.R
 @pytest.mark.parametrize(
     ("record", "columns"),
     [
-        (StateHeader, lease_schema.HEADER_COLUMNS | lease_rows._ADDED_COLUMNS["header"]),
+        (StateHeader, dict.fromkeys(lease_rows.FORMATS[None].header.table.columns)),
         *(
             (kind, codec.table.columns)
             for kind, codec in zip(RECORD_KINDS.values(), lease_rows.FORMATS[None].records, strict=False)

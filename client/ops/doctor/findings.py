@@ -76,6 +76,7 @@ CHECKS: Final[tuple[Callable[[ProbedCluster], list[Finding]], ...]] = (
     consensus.check_settings,
     consensus.check_progress,
     hosts.check_clocks,
+    hosts.check_tokens,
     hosts.check_disks,
     hosts.check_file_system,
     hosts.check_descriptors,

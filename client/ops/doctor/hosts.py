@@ -8,7 +8,7 @@ from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_
 from ....transport.local.session_files import SECOND_NODE_REMEDY, SECOND_NODE_RISK
 from ..formatting import format_duration
 from ..status import NodeStatus
-from .model import GOOD, Finding, ProbedCluster
+from .model import GOOD, TOKENS, Finding, ProbedCluster
 
 DRIFT_PPM_MAX: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM
 """Twice the per-clock limit, because two clocks can drift in opposite directions. Beyond this bound, a lease can expire
@@ -45,6 +45,23 @@ def check_clocks(cluster: ProbedCluster) -> list[Finding]:
     if findings or not skews:
         return findings
     return [Finding(GOOD, "clocks", "the nodes' clocks agree with this machine's")]
+
+
+def check_tokens(cluster: ProbedCluster) -> list[Finding]:
+    """Report tokens that a fast clock has pushed ahead. Beyond `CLOCK_TOKEN_MAX`, they come from `--tokens-above`."""
+    leads_ms = [
+        node.response.last_token // limits.RESTORE_COUNTER_PER_MS - (node.received_ns + cluster.probe.wall_ns) // 10**6
+        for node in cluster.nodes
+        if node.response is not None and node.response.last_token <= limits.CLOCK_TOKEN_MAX
+    ]
+    if (lead_ms := max(leads_ms, default=0)) <= SKEW_MS_MAX:
+        return []
+    text = (
+        f"the fencing tokens are {format_duration(lead_ms / 1000)} ahead of this machine's clock, so a backup from "
+        "before they jumped would restore lower ones"
+    )
+    remedy = "correct any wrong clock, and take a new backup unless you have one since then. Restore no earlier one"
+    return [Finding(WARNING, TOKENS, text, remedy)]
 
 
 def _measure_drift(before: NodeStatus, after: NodeStatus) -> float:

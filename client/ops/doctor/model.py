@@ -19,10 +19,11 @@ GOOD: Final = "good"
 LEVELS: Final = (FAULT, WARNING, GOOD)
 
 SECURITY: Final = "security"
+TOKENS: Final = "tokens"
 WORK: Final = "work"
-ADVISORY_CHECKS: Final = (SECURITY, WORK)
-"""Their warnings never affect the exit code. A trusted network is a supported set-up, and a failed job is not a fault
-of the cluster."""
+ADVISORY_CHECKS: Final = (SECURITY, TOKENS, WORK)
+"""Their warnings never affect the exit code. A trusted network is a supported set-up, tokens cannot be lowered, and a
+failed job is not a fault of the cluster."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -77,6 +77,7 @@ def check_records(header: StateHeader, *rows: list[Any]) -> Steps[list[list[Any]
         _require(0 < record.version <= header.revision, "a register version is out of range")
         yield 1
     _require(header.start_revision <= header.revision, "the first revision is out of range")
+    _require(header.version >= versions.CLOCK_TOKENS or not header.tokens_may_lag, "this state version raises no token")
     yield from _check_pools(header, pools, list(filter(attrgetter("pool"), claims)))
     return [sessions, claims, *others[:-1], marks, pools]
 

@@ -17,11 +17,8 @@ class Granter:
     def grant(self, claim: ClaimRecord, *, waited: bool) -> None:
         """Give a claim that nothing blocks its fencing token and its deadline."""
         context, claims = self._context, self._claims
-        header = context.header
-        if header.grant_from:
+        if context.header.grant_from:
             self._observers.wake_above(claim)
-        # The counter is replicated, so tokens keep increasing across leader changes and restarts (P5).
-        header.last_token += 1
-        claims.record_grant(claim, header.last_token, waited=waited)
+        claims.record_grant(claim, context.next_token(), waited=waited)
         self._tombstones.clear_paths(claim.namespace, claim.resources)
         context.emit_claim("granted", claim, claim.ends_at_ms if claim.ttl_ms else claims.expires_at_ms(claim))

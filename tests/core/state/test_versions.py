@@ -15,16 +15,23 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode, encode, loads
-from lessor.core.wire.commands import Command, CreateNamespace, NamespaceConfig, ReportDisconnects, ReportHost, Upgrade
+from lessor.core.wire.commands import (
+    Command,
+    CreateNamespace,
+    NamespaceConfig,
+    Release,
+    ReportDisconnects,
+    ReportHost,
+    Upgrade,
+)
 from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
 from lessor.core.wire.messages import (
     Accept,
     Alive,
-    ExpiryDue,
     HeartbeatResponse,
     Progress,
     Promise,
-    RaiseVersion,
+    Submit,
     SupportedVersion,
     Tick,
     VersionQuery,
@@ -124,9 +131,9 @@ def test_events_carry_the_time_at_which_their_batch_was_proposed() -> None:
 # --- leader-driven upgrades ------------------------------------------------------------------------------------------
 
 
-def leader(members: tuple[int, ...] = (1, 2, 3)) -> Proposer:
-    """Return a leader whose `Lead` is applied, at the first state version."""
-    proposer = Proposer(1, members, Ballot(0, 0), 0, incarnation=11)
+def leader(members: tuple[int, ...] = (1, 2, 3), version: int = versions.BASELINE) -> Proposer:
+    """Return a leader whose `Lead` is applied."""
+    proposer = Proposer(1, members, Ballot(0, 0), 0, version, incarnation=11)
     now_ms = 0
     while proposer.stage is not Stage.LEADER:
         now_ms += 50
@@ -149,6 +156,7 @@ class Peers:
         self.proposer = proposer
         self.upgraded: set[int] = set()
         self.down: set[int] = set()
+        self.earlier: dict[int, int] = {}  # the version of each peer that runs an earlier release
 
     def upgrade(self, *nodes: int) -> None:
         self.upgraded |= set(nodes)
@@ -167,8 +175,9 @@ class Peers:
                 message, node = send.message, send.to.node
                 if isinstance(message, Accept):
                     entries[message.slot] = decode(message.entry)
-                elif isinstance(message, VersionQuery) and node in self.upgraded - self.down:
-                    proposer.step(VersionReport(message.ballot, node, message.sent_ms, versions.LATEST, 11 * node))
+                elif isinstance(message, VersionQuery) and node in {*self.upgraded, *self.earlier} - self.down:
+                    version = self.earlier.get(node, versions.LATEST)
+                    proposer.step(VersionReport(message.ballot, node, message.sent_ms, version, 11 * node))
             if entries:
                 break
         return [entry for entry in entries.values() if isinstance(entry, Batch)]
@@ -178,7 +187,7 @@ class Peers:
 
 
 def test_a_leader_proposes_the_upgrade_once_when_the_last_member_supports_it() -> None:
-    peers = Peers(proposer := leader())
+    peers = Peers(leader())
     peers.upgrade(2)
     assert peers.run() == []
     peers.upgrade(3)
@@ -189,11 +198,7 @@ def test_a_leader_proposes_the_upgrade_once_when_the_last_member_supports_it() -
         (Voter(1, "", 11), Voter(2, "", 22), Voter(3, "", 33)),
     )
     assert upgrade.cluster > 0
-    assert batch.wall_ms == 0, "the older rules apply until it is chosen"
     assert peers.run(200) == []
-    proposer.step(Progress(2, 0, proposer.ballot, versions.LATEST))
-    proposer.step(ExpiryDue())
-    assert [item.wall_ms for item in peers.run()] == [1_700_000]
 
 
 def test_a_member_with_an_older_release_delays_the_upgrade() -> None:
@@ -214,20 +219,46 @@ def test_a_downgraded_member_delays_the_upgrade() -> None:
     assert peers.upgrades()
 
 
-@pytest.mark.parametrize("responds", [False, True])
-def test_only_an_unresponsive_departing_member_is_not_waited_for(*, responds: bool) -> None:
-    """This applies only to the version that enables membership changes; its incarnation cannot be recorded."""
-    peers = Peers(proposer := leader())
+def describe(upgrades: list[Upgrade]) -> list[tuple[int, list[int]]]:
+    return [(upgrade.version, [voter.incarnation for voter in upgrade.voters]) for upgrade in upgrades]
+
+
+@pytest.mark.parametrize("version", [versions.FIRST, versions.BASELINE - 1])
+def test_a_majority_reaches_the_baseline_and_a_late_member_is_recorded_afterwards(version: int) -> None:
+    peers = Peers(proposer := leader(version=version))
     peers.upgrade(2)
-    peers.down = set() if responds else {3}
-    assert peers.run(2_000) == []
-    proposer.step(RaiseVersion(excluded_node=3))
-    expected = [] if responds else [(versions.MEMBERSHIP_CHANGES, ())]
-    assert [(item.version, item.voters) for item in peers.upgrades()] == expected
+    peers.down = {3}
+    assert describe(peers.upgrades()) == [(versions.BASELINE, [])]
+    proposer.step(Progress(2, 0, proposer.ballot, versions.BASELINE))
+    assert peers.run() == []
+    peers.down = set()
+    peers.upgrade(3)
+    assert describe(peers.upgrades()) == [(versions.LATEST, [11, 22, 33])]
 
 
-def test_a_single_node_upgrades_at_once() -> None:
-    assert len(Peers(leader((1,))).run(50)) == 1
+@pytest.mark.parametrize(
+    ("earlier", "expected"),
+    [
+        ({}, [(versions.LATEST, [11, 22, 33])]),
+        ({3: versions.BASELINE}, [(versions.BASELINE, [11, 22, 33])]),
+        ({3: versions.BASELINE - 1}, [(versions.BASELINE, [11, 22, 33])]),
+        ({2: versions.BASELINE, 3: versions.BASELINE - 1}, [(versions.BASELINE, [11, 22, 33])]),
+        ({2: versions.BASELINE - 1, 3: versions.BASELINE - 1}, []),
+    ],
+)
+def test_a_new_cluster_goes_beyond_the_baseline_only_with_all_members(earlier: dict[int, int], expected: Any) -> None:
+    peers = Peers(leader(version=versions.FIRST))
+    peers.upgraded, peers.earlier = {2, 3}, earlier
+    assert describe(peers.upgrades()) == expected
+
+
+def test_the_only_member_upgrades_before_it_serves_a_client() -> None:  # P5
+    proposer = Proposer(1, (1,), Ballot(0, 0), 0, versions.BASELINE, incarnation=11)
+    proposer.step(Tick(50))
+    proposer.step(Promise(proposer.ballot, 1, 1, (), 0, 0))
+    proposer.step(Submit(proposer.ballot, (encode(Command(1, 1, 1, 0, Release(1))),)))
+    (batch,) = Peers(proposer).run(50)
+    assert [type(decode(command).operation) for command in batch.commands] == [Upgrade, Release]
 
 
 def test_the_upgrade_also_records_incarnations_for_a_previously_planned_change() -> None:
