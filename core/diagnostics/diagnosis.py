@@ -417,8 +417,7 @@ def _collect_reported(statuses: Sequence[StatusResponse], members: Sequence[Stat
     return [
         condition
         for status in statuses
-        # Older releases report neither conditions nor an incarnation.
-        for condition in (status.conditions if status.incarnation else diagnose_capacity(status))
+        for condition in status.conditions
         if condition.name not in _RECOMPUTED_KINDS and (condition.node or status is most_advanced)
         if not is_cut_off_report(condition)  # it becomes part of the outage, if there is one
     ]

@@ -131,7 +131,7 @@ _MARK_TEMPLATES: Final = {
 """By kind and count of numbers. Since state version 10, these refusals end with how much of the limit marks take."""
 
 
-def explains_marks(details: Details) -> bool:
+def _explains_marks(details: Details) -> bool:
     return (details.kind, len(details.numbers)) in _MARK_TEMPLATES
 
 
@@ -175,7 +175,7 @@ def _format_details(optional_details: tuple[Details, ...], format_path: _PathFor
     for letter, number in zip("abcd", details.numbers, strict=False):
         values |= {letter: str(number), f"{letter}_s": format_seconds(number)}
     template = _TEMPLATES.get(details.kind) or FAILURE_MESSAGES.get(details.kind, details.kind)
-    if explains_marks(details):
+    if _explains_marks(details):
         template = f"{_MARK_TEMPLATES[details.kind, len(details.numbers)]}; {HOW_TO_CLEAR_MARKS}"
     try:
         return template.format_map(values)

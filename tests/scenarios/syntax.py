@@ -11,18 +11,22 @@ from typing import Any, Final
 
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.wire.codec import decode
-from lessor.core.wire.commands import FOREVER, Claim, Command, Operation
+from lessor.core.wire.commands import FOREVER, Claim, Command, Operation, Release, Renew
 from lessor.core.wire.events import Event
 from lessor.core.wire.messages import Fetched, SnapshotChunk, Vote
-from lessor.core.wire.requests import Notice, Request, Response
+from lessor.core.wire.requests import Announce, Notice, Request, Response
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import ClaimInfo, ClaimPhase, ClaimStatus
 
 NAMESPACE: Final = "default"
 DEFAULTS: Final = {"namespace": NAMESPACE}
-NOISE: Final = frozenset({"tag", "acked_below", "node", "revision", "incarnation", "message", "proof"})
+NOISE: Final = frozenset({"tag", "acked_below", "node", "revision", "incarnation", "message", "proof", "cluster"})
 TYPE_NOISE: Final[dict[type, frozenset[str]]] = {
     Response: frozenset({"version"}),
+    Announce: frozenset({"version"}),
+    Claim: frozenset({"confirm_above_ms"}),
+    Release: frozenset({"session"}),
+    Renew: frozenset({"session"}),
     Event: frozenset({"slot", "clock_ms", "claim"}),
     SnapshotChunk: frozenset({"total", "data"}),  # the size of a snapshot is of no interest in a scenario
     ClaimInfo: frozenset({"since_ms", "session", "claim"}),
@@ -96,6 +100,8 @@ def _fields(value: Any) -> Iterator[str]:
             yield ClaimPhase(item).name.lower()
         elif name == "granted" and not item:
             yield "denied"
+        elif isinstance(value, Event) and name == "cause" and item == value.kind:
+            continue
         elif item and item != NO_BALLOT and name not in quiet and item != DEFAULTS.get(name):
             yield _field(value, name, item)
 

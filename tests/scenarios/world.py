@@ -18,6 +18,8 @@ from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import ClientMessage, Gateway
 from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy, SenderKind
 from lessor.core.paxos.proposer import Proposer, Stage
+from lessor.core.state.machine import StateMachine
+from lessor.core.state.records import StateHeader
 from lessor.core.wire.codec import decode
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import Events, LivenessCheck, PeerLost, ReplaceState, Tick, Vote
@@ -29,6 +31,7 @@ from ..sim.disk import Disk
 from ..sim.learner import WatchedLearner
 from .syntax import ms, show, span
 
+CLUSTER = 7
 ROLES = (Role.LEARNER, Role.GATEWAY, Role.EXPIRY_TIMER, Role.ACCEPTOR, Role.PROPOSER)
 MESSAGES, SLOTS, OUTCOMES, NOTHING = range(4)
 """What is printed: every message; only chosen values and leaders; or only what happens to sessions and leases."""
@@ -104,6 +107,7 @@ class Node:
     def wipe(self) -> None:
         """Reset the node to an empty data directory."""
         self.disk, self.met = Disk(), KnownPeers()
+        self.disk.save(StateMachine(StateHeader(version=LATEST, cluster=CLUSTER)), replaced=False)
         self.incarnation += 10
 
     @property
@@ -130,7 +134,9 @@ class Node:
         acceptor = self.disk.plain_acceptor(self.number, world.members, state.applied_upto)
         self.proposer = Proposer(self.number, world.members, acceptor.promised, state.applied_upto, LATEST)
         settings = NodeSettings(self.number, "scenario", "0", {number: f"n{number}" for number in world.members})
-        cores = (self.learner, Gateway(settings), ExpiryTimer(self.number), acceptor, self.proposer)
+        gateway = Gateway(settings)
+        gateway.step(self.learner.summary())
+        cores = (self.learner, gateway, ExpiryTimer(self.number), acceptor, self.proposer)
         self.cores: dict[Role, Any] = dict(zip(ROLES, cores, strict=True))
         self.inboxes: dict[Role, list[Any]] = {role: [] for role in ROLES}
         self.peer_gate = PeerGate(self, replace(settings, incarnation=self.incarnation))

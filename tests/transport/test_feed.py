@@ -8,18 +8,16 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.errors import Malformed
-from lessor.core.wire.codec import dumps, loads
-from lessor.core.wire.compat import downgrade_to_v1
+from lessor.core.wire.codec import dumps
 from lessor.core.wire.events import Event, RenewalRun
 from lessor.core.wire.requests import Busy
 from lessor.transport import feed
-from lessor.transport.feed import FeedPublisher, encode_event
+from lessor.transport.feed import FeedPublisher
 from lessor.transport.feed_subscriber import FeedSubscriber
 from lessor.transport.packets import decode_packet, encode_packet
 from lessor.transport.sockets import Context, make_context, make_subscriber
 from lessor.transport.topics import encode_topic
 
-from ..support.leases import sample_history
 from ..support.platforms import needs_linux
 from ..support.sockets import RawPeer, free_endpoints, zmtp_frame
 from ..support.waiting import until
@@ -190,11 +188,11 @@ def test_events_are_not_encoded_without_subscribers(
 ) -> None:
     encoded: list[int] = []
 
-    def spy(event: Event) -> tuple[bytes, bytes]:
-        encoded.append(event.revision)
-        return encode_event(event)
+    def spy(events: list[Event]) -> bytes:
+        encoded.extend(item.revision for item in events)
+        return encode_packet(events)
 
-    monkeypatch.setattr(feed, "encode_event", spy)
+    monkeypatch.setattr(feed, "encode_packet", spy)
     publisher.publish((event(1), event(2)))
     assert encoded == []
     reader = FeedSubscriber(context, endpoint)
@@ -293,28 +291,17 @@ def test_a_topic_that_is_too_long_ends_its_connection(endpoint: str, publisher: 
     wait_for_topics(publisher, 0)
 
 
-def test_event_is_encoded_in_the_current_and_first_release_formats() -> None:
-    several = dataclasses.replace(event(2**40, "n", "ä", "b"), others=(("c",), ("d", "e")), wall_ms=2**41)
-    broken = dataclasses.replace(several, kind="broken", cause="broken", why="it hangs")
-    dropped = dataclasses.replace(broken, cause="namespace_dropped", why="")
-    for sample in (event(1), several, broken, dropped, *sample_history().events):
-        assert encode_event(sample) == (encode_packet([sample]), encode_packet([downgrade_to_v1(sample)]))
-
-
-def test_readers_of_the_first_release_get_events_in_their_format(
+def test_a_message_has_the_three_frames_that_subscribers_unpack(
     context: Context, endpoint: str, publisher: FeedPublisher
 ) -> None:
-    """They read the last frame, and reject events with unknown fields."""
     reader = make_subscriber(context)
     reader.connect(endpoint)
     wait_for_topics(publisher, 1)
     published = dataclasses.replace(event(1), wall_ms=1_700_000_000_000)
     publisher.publish((published,))
     assert reader.poll(60_000)
-    _, newest, first = reader.recv_multipart()
-    assert decode_packet(newest) == [published]
-    assert decode_packet(first) == [event(1)]
-    assert len(loads(first)[1][0]) == 1 + 13
+    _, packet, last = reader.recv_multipart()
+    assert (decode_packet(packet), last) == ([published], b"")
     reader.close()
 
 

@@ -24,8 +24,7 @@ from lessor.core.diagnostics.releases import STATE_VERSIONS, describe_old_releas
 from lessor.core.effects import Role
 from lessor.core.errors import LessorError
 from lessor.core.wire import versions
-from lessor.core.wire.codec import decode, encode, to_list
-from lessor.core.wire.compat import downgrade_to_v1
+from lessor.core.wire.codec import decode, encode
 from lessor.core.wire.requests import Counter, MemberStatus, StatusResponse
 
 from ...docs.manual import manual_text
@@ -284,25 +283,6 @@ def test_a_waiting_node_explains_an_outage_only_if_no_member_responds() -> None:
     waits = status(2, **EMPTY, contacted=True)
     assert find_outage(diagnose_cluster({"a": waits}), leader=0) == waits.conditions[0]
     assert find_outage(diagnose_cluster({"a": waits, "b": status(unheard=(2,))}), leader=1) is None
-
-
-def test_older_clients_get_no_listening_addresses() -> None:
-    full = status(listening="10.0.0.1:7411")
-    assert full.for_version(versions.LISTENING_ADDRESSES) == full
-    assert full.for_version(versions.INCARNATIONS) == status()
-
-
-def test_older_clients_get_no_conditions() -> None:
-    full = status(disk_free_bytes=0)
-    bare = replace(full, conditions=())
-    assert full.for_version(versions.LATEST) == full
-    assert to_list(full.for_version(versions.INCARNATIONS - 1)) == to_list(bare.for_version(versions.INCARNATIONS - 1))
-    assert len(to_list(downgrade_to_v1(full))) == 22
-
-
-def test_a_node_of_an_older_release_is_diagnosed_from_its_counters() -> None:
-    old = status(2, disk_free_bytes=0).for_version(versions.INCARNATIONS - 1)
-    assert cluster_conditions(status(1), old, status(3)) == [("disk_full", 2)]
 
 
 def test_every_condition_is_documented_with_its_level_and_readiness() -> None:

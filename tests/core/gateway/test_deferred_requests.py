@@ -9,8 +9,9 @@ from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, ClientConnection, Role, Send
 from lessor.core.gateway import ClientMessage, Gateway
 from lessor.core.paxos.peer_policy import NodeSettings
+from lessor.core.wire import versions
 from lessor.core.wire.commands import DescribeNamespace, PutRegister
-from lessor.core.wire.messages import Leadership, Submit, Tick
+from lessor.core.wire.messages import Leadership, Submit, Summary, Tick
 from lessor.core.wire.requests import Redirect, Request
 
 ENDPOINTS = {1: "tcp://h1:1", 2: "tcp://h2:1"}
@@ -26,6 +27,7 @@ def request(number: int, data: bytes = b"") -> ClientMessage:
 def gateway() -> Gateway:
     """Return the gateway of a follower whose leader, node 2, has just died."""
     gateway = Gateway(NodeSettings(1, "c", "0", ENDPOINTS))
+    gateway.step(Summary(0, 0, 0, 0, 0, 0, 0, version=versions.LATEST))
     gateway.step(Leadership("follower", Ballot(1, 2), 2))
     gateway.step(ELECTION)
     gateway.step(Tick(1_000))

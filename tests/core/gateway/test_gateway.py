@@ -11,7 +11,6 @@ from lessor.core.effects import ClientConnection
 from lessor.core.gateway import ClientMessage
 from lessor.core.paxos.membership import Membership
 from lessor.core.wire import versions
-from lessor.core.wire.access import Allow, Grant, Revoke, Right
 from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (
     AttachSession,
@@ -21,22 +20,13 @@ from lessor.core.wire.commands import (
     ListClaims,
     OpenSession,
     Operation,
-    PathIsFree,
-    Pin,
     Ping,
-    ReadEvents,
     Release,
     Renew,
-    RenewMany,
-    ResizeSemaphore,
-    Transact,
 )
 from lessor.core.wire.entries import Voter
-from lessor.core.wire.inspection import NOT_UPGRADED, ListBlockers
-from lessor.core.wire.messages import Applied, Leadership, Submit, Summary, Tick
-from lessor.core.wire.names import NAME_NEEDS_UPGRADE
+from lessor.core.wire.messages import Leadership, Submit, Tick
 from lessor.core.wire.requests import (
-    Announce,
     Busy,
     Notice,
     Redirect,
@@ -44,17 +34,17 @@ from lessor.core.wire.requests import (
     Response,
     SessionStolen,
 )
-from lessor.core.wire.resources import ALL_FREE, Mode, Resource
+from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import (
     SESSION_EXPIRED,
     SESSION_STOLEN,
     Failed,
     NotHeld,
     Released,
+    Result,
     SessionOpened,
 )
 
-from ...support.names import UNICODE_NAME
 from ..support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
 
 LISTING = ListClaims("default", 0, 10)
@@ -70,13 +60,17 @@ def leader() -> GatewayHarness:
 # --- forwarding ------------------------------------------------------------------------------------------------------
 
 
+def response(number: int, result: Result) -> Response:
+    return Response(number, 4_000, result, version=versions.LATEST)
+
+
 def test_a_request_is_submitted_at_the_end_of_its_batch_and_its_outcome_returned(leader: GatewayHarness) -> None:
     requests = request(3, operation=claim(), acked_below=2)
     assert leader.step(ClientMessage(ALICE, requests), tick=False) == []
     assert leader.submitted == [], "other arrived requests join it"
     leader.step()
     assert leader.submitted == [(OWN_BALLOT, Command(leader.last_tag(), 7, 3, 2, claim()))]
-    assert leader.apply([(leader.last_tag(), status(1))]) == [(ALICE, Response(3, 4_000, status(1)))]
+    assert leader.apply([(leader.last_tag(), status(1))]) == [(ALICE, response(3, status(1)))]
     assert leader.gateway.response_count == 1
 
 
@@ -119,23 +113,18 @@ def test_an_idle_client_is_redirected_once_after_a_leader_change(
     assert leader.step(Leadership("follower", Ballot(7, 3), 3)) == [], "a follower sends no pushes"
 
 
-def test_a_redirect_names_the_members_to_clients_that_can_read_it(leader: GatewayHarness) -> None:
+def test_a_redirect_names_the_members(leader: GatewayHarness) -> None:
     voters = (Voter(1, "tcp://new:1", 5, 1), Voter(2, "tcp://h2:7411"))
     leader.step(Membership(1, (1, 2), is_voter=True, voters=voters), Leadership("follower", Ballot(6, 1), 1))
-    plain = Redirect(3, 1, "tcp://new:1", indefinite=False)
-    for version, expected in (
-        (2, plain),
-        (3, dataclasses.replace(plain, epoch=1, members=("tcp://new:1", "tcp://h2:7411", "tcp://h1:7411"))),
-    ):
-        leader.step(ClientMessage(ALICE, Announce(version)))
-        assert leader.send_requests(request(3)) == [(ALICE, expected)]
+    members = ("tcp://new:1", "tcp://h2:7411", "tcp://h1:7411")
+    assert leader.send_requests(request(3)) == [(ALICE, Redirect(3, 1, "tcp://new:1", False, 1, members))]
 
 
 def test_a_node_that_has_moved_to_the_stored_address_of_the_leader_does_not_redirect_to_itself(leader) -> None:
     swapped = (Voter(1, "tcp://h2:7411", 5), Voter(2, "tcp://h1:7411", 6))
     leader.step(Membership(1, (1, 2), is_voter=True, voters=swapped), Leadership("follower", Ballot(6, 1), 1))
-    assert leader.send_requests(request(3)) == [(ALICE, Redirect(3, 1, "tcp://h1:7411", indefinite=False))]
-    assert leader.gateway.status(1).leader_endpoint == "tcp://h1:7411"
+    [(_, redirect)] = leader.send_requests(request(3))
+    assert redirect.endpoint == leader.gateway.status(1).leader_endpoint == "tcp://h1:7411"
 
 
 def test_an_outcome_with_an_unknown_tag_is_ignored(leader: GatewayHarness) -> None:
@@ -150,8 +139,8 @@ def test_a_retry_during_the_first_request_is_also_answered_over_its_own_connecti
     assert (first.session, first.number) == (second.session, second.number)
     assert first.tag != second.tag
     assert leader.apply([(second.tag, Released()), (first.tag, Released())]) == [
-        (BOB, Response(3, 4_000, Released())),
-        (ALICE, Response(3, 4_000, Released())),
+        (BOB, response(3, Released())),
+        (ALICE, response(3, Released())),
     ]
 
 
@@ -162,7 +151,7 @@ def test_retries_of_a_pending_request_add_no_work(leader: GatewayHarness, operat
     for _ in range(limits.SCANS_PER_CLIENT_MAX):
         assert leader.send_requests(request(3, operation=operation, acked_below=2)) == []
     assert len(leader.submitted) == 1
-    assert leader.apply([(leader.last_tag(), Released())]) == [(ALICE, Response(3, 4_000, Released()))]
+    assert leader.apply([(leader.last_tag(), Released())]) == [(ALICE, response(3, Released()))]
 
 
 def test_retries_of_a_pending_request_use_no_quota(leader: GatewayHarness) -> None:
@@ -193,8 +182,8 @@ def test_two_clients_with_the_same_request_numbers_get_their_own_responses(leade
     leader.send_requests(request(1, session=8), connection=BOB)
     first, second = [command.tag for _, command in leader.submitted]
     assert leader.apply([(first, Released()), (second, NotHeld())]) == [
-        (ALICE, Response(1, 4_000, Released())),
-        (BOB, Response(1, 4_000, NotHeld())),
+        (ALICE, response(1, Released())),
+        (BOB, response(1, NotHeld())),
     ]
 
 
@@ -290,7 +279,7 @@ def test_requests_not_yet_submitted_are_dropped_at_a_leader_change(leader: Gatew
 def test_a_repeated_message_about_the_same_leader_changes_nothing(leader: GatewayHarness) -> None:
     leader.send_requests(request(3))
     assert leader.step(Leadership("leader", OWN_BALLOT, 2)) == []
-    assert leader.apply([(leader.last_tag(), Released())]) == [(ALICE, Response(3, 4_000, Released()))]
+    assert leader.apply([(leader.last_tag(), Released())]) == [(ALICE, response(3, Released()))]
 
 
 def test_tags_of_an_old_ballot_never_get_a_response(leader: GatewayHarness) -> None:
@@ -303,7 +292,7 @@ def test_tags_of_an_old_ballot_never_get_a_response(leader: GatewayHarness) -> N
     for ballot in (OWN_BALLOT, NO_BALLOT, Ballot(7, 2), Ballot(6, 1)):
         assert leader.apply([(old_tag, Released()), (new_tag, Released())], ballot) == []
     assert leader.apply([(old_tag, Released())], Ballot(6, 2)) == []
-    assert leader.apply([(new_tag, NotHeld())], Ballot(6, 2)) == [(ALICE, Response(4, 4_000, NotHeld()))]
+    assert leader.apply([(new_tag, NotHeld())], Ballot(6, 2)) == [(ALICE, response(4, NotHeld()))]
     assert len(leader.sent) == sent + 1
 
 
@@ -315,10 +304,10 @@ def test_too_many_requests_in_flight_get_busy_until_others_finish(
 ) -> None:  # P10
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 3)
     sent = leader.send_requests(*[request(number) for number in range(1, 6)])
-    assert sent == [(ALICE, Busy(4)), (ALICE, Busy(5))]
+    assert sent == [(ALICE, Busy(4, limits.SHED_RETRY_MS)), (ALICE, Busy(5, limits.SHED_RETRY_MS))]
     assert [command.number for _, command in leader.submitted] == [1, 2, 3]
     leader.apply([(leader.submitted[0][1].tag, Released())])
-    assert leader.send_requests(request(4), request(5)) == [(ALICE, Busy(5))]
+    assert leader.send_requests(request(4), request(5)) == [(ALICE, Busy(5, limits.SHED_RETRY_MS))]
     assert leader.gateway.busy_count == 3
 
 
@@ -327,7 +316,7 @@ def test_too_many_bytes_in_flight_get_busy_but_smaller_requests_are_accepted(
 ) -> None:  # P10
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_BYTES_MAX", 2_500)
     large = [request(number, operation=claim(data=bytes(1_000))) for number in range(1, 4)]
-    assert leader.send_requests(*large) == [(ALICE, Busy(3))]
+    assert leader.send_requests(*large) == [(ALICE, Busy(3, limits.SHED_RETRY_MS))]
     assert leader.send_requests(request(4)) == []
     tags = [command.tag for _, command in leader.submitted]
     leader.apply([(tag, status(tag)) for tag in tags])
@@ -335,77 +324,10 @@ def test_too_many_bytes_in_flight_get_busy_but_smaller_requests_are_accepted(
     assert leader.send_requests(large[2]) == []
 
 
-def test_requests_that_an_older_member_cannot_read_are_busy_until_all_members_can(leader: GatewayHarness) -> None:
-    free = dataclasses.replace(claim(), resources=(Resource(("s",), Mode.COUNT, ALL_FREE),), wait_ms=0)
-    requests = [request(1, operation=ResizeSemaphore("default", ("s",), 2)), request(2, operation=free)]
-    assert leader.send_requests(*requests) == [(ALICE, Busy(1)), (ALICE, Busy(2))]
-    leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=versions.RESIZABLE_SEMAPHORES))
-    assert leader.send_requests(*requests) == []
-    assert len(leader.submitted) == 2
-
-
-@pytest.mark.parametrize("term", [Ballot(1, 1), OWN_BALLOT], ids=["new leader", "deposed leader"])
-@pytest.mark.parametrize("operation", [Renew(1, 0, 7), Release(1, 7), RenewMany((1, 2), 500, 7, 0)])
-def test_a_leader_that_has_missed_the_upgrade_does_not_reject_a_holder(
-    leader: GatewayHarness, operation: Operation, term: Ballot
-) -> None:
-    """A client that fell back would stop naming the holder (P3)."""
-    leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=4, term=term))
-    assert leader.send_requests(request(1, operation=operation)) == [(ALICE, Busy(1))]
-
-
-def test_a_new_leader_catches_up_before_it_calls_the_cluster_too_old(leader: GatewayHarness) -> None:
-    query = request(1, operation=ListBlockers(1))
-    leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=3, term=Ballot(1, 1)))
-    assert leader.send_requests(query) == [(ALICE, Busy(1))]
-    leader.step(Summary(2, 2, 1, 0, 0, 0, 0, version=3, term=OWN_BALLOT))
-    assert leader.send_requests(query) == [(ALICE, Rejected(1, NOT_UPGRADED))]
-
-
-UNICODE_PATH = ("upload", UNICODE_NAME)
-
-
-@pytest.mark.parametrize(
-    "operation",
-    [
-        dataclasses.replace(claim(), resources=(Resource(("a",)), Resource(UNICODE_PATH))),
-        Pin("default", UNICODE_PATH, "e"),
-        ReadEvents("default", UNICODE_PATH, below=False, after=0, limit=1),
-        Transact((PathIsFree("default", UNICODE_PATH),), ()),
-        Transact((), (Pin("default", UNICODE_PATH, "e"),)),
-        Allow("alice", b"", (Grant(Right.HOLD, "default", UNICODE_PATH),)),
-        Revoke("alice", b"", (Grant(Right.HOLD, "default", UNICODE_PATH),)),
-    ],
-    ids=lambda operation: type(operation).__name__,
-)
-def test_a_name_that_an_older_leader_would_reject_needs_the_upgrade(
-    leader: GatewayHarness, operation: Operation
-) -> None:
-    def send(version: int, term: Ballot) -> list:
-        leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=version, term=term))
-        return [message for _, message in leader.send_requests(request(1, operation=operation))]
-
-    assert send(6, OWN_BALLOT) == [Busy(1)], "a new cluster is about to upgrade"
-    leader.now_ms += limits.UPGRADE_WAIT_MS
-    assert send(6, Ballot(1, 1)) == [Busy(1)], "the upgrade may be in the log"
-    assert send(6, OWN_BALLOT) == [Rejected(1, NAME_NEEDS_UPGRADE)]
-    assert not leader.submitted
-    assert send(versions.UNICODE_NAMES, OWN_BALLOT) == []
-    assert len(leader.submitted) == 1
-
-
-def test_a_response_reports_the_version_in_which_its_request_was_executed(leader: GatewayHarness) -> None:  # P3
-    leader.step(ClientMessage(ALICE, Announce(5)), Summary(1, 1, 1, 0, 0, 0, 0, version=4))
-    leader.send_requests(request(1, operation=claim()))
-    [(_, response)] = leader.step(Applied(OWN_BALLOT, 4_000, ((leader.last_tag(), status(1)),), (), version=5))
-    assert response.version == 5
-    assert leader.send_requests(request(2, operation=Release(1, 7))) == []
-
-
 def test_a_leader_change_clears_the_requests_in_flight(leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 2)
     leader.send_requests(request(1), request(2))
-    assert leader.send_requests(request(3)) == [(ALICE, Busy(3))]
+    assert leader.send_requests(request(3)) == [(ALICE, Busy(3, limits.SHED_RETRY_MS))]
     leader.step(Leadership("leader", Ballot(6, 2), 2))
     assert leader.send_requests(request(3), request(4)) == []
 
@@ -489,8 +411,8 @@ def test_pushes_follow_an_attached_session_and_its_former_client_is_notified(lea
     attach = AttachSession(7, bytes(limits.SESSION_KEY_BYTES), 1, 10_000, "successor")
     opened = SessionOpened(7, 14_000, 1)
     for sent in (
-        [(BOB, Response(1, 4_000, opened)), (ALICE, SessionStolen(7, 1))],
-        [(BOB, Response(1, 4_000, opened))],
+        [(BOB, response(1, opened)), (ALICE, SessionStolen(7, 1))],
+        [(BOB, response(1, opened))],
     ):
         leader.send_requests(request(1, session=0, operation=attach), connection=BOB)
         assert leader.apply([(leader.last_tag(), opened)]) == sent, "reported exactly once"
@@ -502,7 +424,7 @@ def test_a_push_follows_the_responses_of_its_batch(leader: GatewayHarness) -> No
     leader.send_requests(request(1))
     notice = Notice(7, 4_000, status(9))
     responses = leader.apply([(leader.last_tag(), Released())], notices=[notice])
-    assert responses == [(ALICE, Response(1, 4_000, Released())), (ALICE, notice)]
+    assert responses == [(ALICE, response(1, Released())), (ALICE, notice)]
 
 
 def test_a_push_for_a_session_without_a_known_connection_is_dropped(leader: GatewayHarness) -> None:
@@ -532,7 +454,7 @@ def test_the_only_node_sends_its_clients_nowhere_else(leader: int) -> None:
     """Its address may be 127.0.0.1, where a client on another machine would find another cluster."""
     harness = GatewayHarness()
     harness.step(Membership(1, (2,), is_voter=True, voters=(Voter(2, "tcp://127.0.0.1:7411"),)))
-    harness.step(Leadership("leader", OWN_BALLOT, 2), ClientMessage(ALICE, Announce(versions.LATEST)))
+    harness.step(Leadership("leader", OWN_BALLOT, 2))
     harness.send_requests(request(1))
     [(_, redirect)] = harness.step(Leadership("leader" if leader else "follower", Ballot(6, 2), leader))
     assert redirect == Redirect(1, leader, "", indefinite=True)

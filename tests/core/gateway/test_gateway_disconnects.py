@@ -8,15 +8,13 @@ from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import ClientConnection
 from lessor.core.gateway import ClientMessage, ConnectionClosed
-from lessor.core.wire import causes, versions
+from lessor.core.wire import versions
 from lessor.core.wire.commands import FOREVER, AttachSession, ClaimAny, CloseSession, Ping, ReportDisconnects
 from lessor.core.wire.messages import Leadership, Summary, Tick
-from lessor.core.wire.requests import Announce, Busy, Notice, Redirect
+from lessor.core.wire.requests import Busy, Notice, Redirect
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import (
     SESSION_EXPIRED,
-    ClaimPhase,
-    ClaimStatus,
     Done,
     Failed,
     KeepAliveResult,
@@ -183,19 +181,3 @@ def test_a_refused_pool_keeps_its_place_cheaply(leader):
     assert leader.gateway._term.refused._bytes < 1_000
     leader.send_requests(request(3, operation=claim("n499")))
     assert len(leader.submitted) == 1
-
-
-@pytest.mark.parametrize(
-    ("version", "cause", "prompt"),
-    [
-        (versions.ABSENCES - 1, causes.EXPIRED, [Redirect, Busy]),
-        (versions.ABSENCES - 1, causes.HELD_TOO_LONG, [Redirect, Busy]),
-        (versions.ABSENCES - 1, causes.UNPINNED, [Redirect, Busy]),
-        (versions.ABSENCES - 1, causes.BROKEN, []),
-        (versions.ABSENCES, causes.EXPIRED, []),
-    ],
-)
-def test_an_older_client_is_asked_once_to_respond_to_expiries(leader, version, cause, prompt):
-    leader.step(ClientMessage(ALICE, Announce(version)))
-    sent = leader.apply([], notices=[Notice(7, 0, ClaimStatus(1, ClaimPhase.GONE, 1, 0, 0, cause=cause))] * 2)
-    assert [type(message) for _, message in sent] == [Notice, Notice, *prompt]

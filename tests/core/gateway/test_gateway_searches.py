@@ -95,7 +95,7 @@ def test_claims_keep_their_order_through_a_backlog():
 def test_a_retry_of_a_held_search_shows_that_the_leader_is_alive():
     leader = Leader()
     leader.send([POOL] * (FEW + 1))
-    assert leader.send([POOL], first=FEW + 1) == [(ALICE, Busy(FEW + 1))]
+    assert leader.send([POOL], first=FEW + 1) == [(ALICE, Busy(FEW + 1, limits.SHED_RETRY_MS))]
     leader.commit()
     assert leader.commit() == [FEW + 1]
 

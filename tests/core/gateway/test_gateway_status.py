@@ -15,7 +15,6 @@ from lessor.core.wire.requests import (
     Counter,
     MemberStatus,
     Notice,
-    Response,
     StatusRequest,
     StatusResponse,
     TransferLeadership,
@@ -24,7 +23,7 @@ from lessor.core.wire.results import (
     Released,
 )
 
-from ..support.gateways import ALICE, BOB, OWN_BALLOT, PROPOSER, GatewayHarness, request, status
+from ..support.gateways import ALICE, BOB, ENDPOINTS, OWN_BALLOT, PROPOSER, GatewayHarness, request, status
 
 
 @pytest.fixture
@@ -39,7 +38,8 @@ def leader() -> GatewayHarness:
 
 def test_the_status_contains_what_the_node_knows_about_itself(leader: GatewayHarness) -> None:
     leader.step(Summary(40, 39, 5_000, 3, 2, 1, 17, 9, 8, 7, 6, 5), StatusUpdate((Counter("packets_malformed", 4),)))
-    assert leader.step(ClientMessage(BOB, StatusRequest(12))) == [
+    [(to, response)] = leader.step(ClientMessage(BOB, StatusRequest(12)))
+    assert [(to, dataclasses.replace(response, conditions=()))] == [
         (
             BOB,
             StatusResponse(
@@ -64,6 +64,7 @@ def test_the_status_contains_what_the_node_knows_about_itself(leader: GatewayHar
                 pins=7,
                 registers=6,
                 lapsed=5,
+                members=tuple(MemberStatus(node, endpoint, node == 2) for node, endpoint in ENDPOINTS.items()),
             ),
         )
     ]
@@ -107,37 +108,14 @@ def test_the_same_messages_have_the_same_effects() -> None:
 # --- response versions -----------------------------------------------------------------------------------------------
 
 
-def test_only_clients_that_have_announced_their_version_get_newer_fields(leader: GatewayHarness) -> None:
-    leader.step(ClientMessage(BOB, Announce(2)), Summary(1, 1, 1, 0, 0, 0, 0, version=2, cluster=77))
-    leader.send_requests(request(1, session=7))
-    leader.send_requests(request(2, session=8), connection=BOB)
-    notices = tuple(Notice(session, 4_000, status(session)) for session in (7, 8))
-    tags = [command.tag for _, command in leader.submitted]
-    leader.step(Applied(OWN_BALLOT, 4_000, tuple((tag, Released()) for tag in tags), (), 77))
-    sent = leader.step(Applied(OWN_BALLOT, 4_000, (), notices, 77))
-    assert sent == [(ALICE, notices[0]), (BOB, dataclasses.replace(notices[1], cluster=77))]
+def test_the_status_says_which_members_this_node_reaches(leader: GatewayHarness) -> None:
     leader.step(StatusUpdate((), recent_peers=(3,), unreachable_roles=((1, (2, 3)),)))
-    for connection, identity in ((ALICE, 0), (BOB, 77)):
-        ((_, response),) = leader.step(ClientMessage(connection, StatusRequest(1)))
-        assert isinstance(response, StatusResponse)
-        assert response.identity == identity
-        members = (
-            MemberStatus(1, "tcp://h1:7411", heard=False, unreached=(2, 3)),
-            MemberStatus(2, "tcp://h2:7411", heard=True),
-            MemberStatus(3, "tcp://h3:7411", heard=True),
-        )
-        assert response.members == (members if identity else ())
-
-
-def test_responses_contain_the_cluster_identity_for_clients_that_have_announced_their_version(
-    leader: GatewayHarness,
-) -> None:
-    leader.step(ClientMessage(BOB, Announce(2)))
-    leader.send_requests(request(1))
-    leader.send_requests(request(2), connection=BOB)
-    responses = tuple((command.tag, Released()) for _, command in leader.submitted)
-    sent = leader.step(Applied(OWN_BALLOT, 4_000, responses, (), 77))
-    assert sent == [(ALICE, Response(1, 4_000, Released())), (BOB, Response(2, 4_000, Released(), 77))]
+    ((_, response),) = leader.step(ClientMessage(ALICE, StatusRequest(1)))
+    assert response.members == (
+        MemberStatus(1, "tcp://h1:7411", heard=False, unreached=(2, 3)),
+        MemberStatus(2, "tcp://h2:7411", heard=True),
+        MemberStatus(3, "tcp://h3:7411", heard=True),
+    )
 
 
 def test_announcements_are_forgotten_beyond_a_limit(
@@ -145,7 +123,7 @@ def test_announcements_are_forgotten_beyond_a_limit(
 ) -> None:  # P10
     monkeypatch.setattr(limits, "CONNECTIONS_TRACKED_MAX", 10)
     leader.step(*[ClientMessage(ClientConnection(bytes([number])), Announce(2)) for number in range(11)])
-    assert len(leader.gateway._announced) == 10
+    assert len(leader.gateway._outdated) == 10
 
 
 def pass_sweeps(harness: GatewayHarness, count: int) -> None:
@@ -155,18 +133,17 @@ def pass_sweeps(harness: GatewayHarness, count: int) -> None:
 
 
 def test_a_departed_client_is_forgotten_and_an_active_one_is_not(leader: GatewayHarness) -> None:  # P10
-    leader.step(ClientMessage(ALICE, Announce(2)), ClientMessage(BOB, Announce(2)))
+    leader.step(ClientMessage(ClientConnection(b"outdated"), Announce(2)))
     leader.bind_session(8, BOB)
     for _ in range(2):
         leader.bind_session(7, ALICE)
         pass_sweeps(leader, limits.CONNECTION_IDLE_SWEEPS - 1)
-    assert (len(leader.gateway._announced), len(leader.gateway._term.connections)) == (1, 1)
+    assert (len(leader.gateway._outdated), len(leader.gateway._term.connections)) == (0, 1)
     notices = (Notice(7, 4_000, status(1)), Notice(8, 4_000, status(2)))
     assert leader.step(Applied(OWN_BALLOT, 4_000, (), notices, 77)) == [(ALICE, Notice(7, 4_000, status(1), 77))]
 
 
 def test_an_idle_client_is_remembered_for_as_long_as_its_session_can_last(leader: GatewayHarness) -> None:
-    leader.step(ClientMessage(ALICE, Announce(2)))
     leader.bind_session(7, ALICE)
     leader.now_ms += 10**9  # a pause of the node, or a long time without a tick, counts as one sweep
     pass_sweeps(leader, 1 + limits.SESSION_TIMEOUT_MS_MAX // limits.CONNECTION_SWEEP_MS)

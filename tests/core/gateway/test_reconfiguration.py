@@ -10,8 +10,9 @@ from lessor.core.paxos.membership import resolve_membership
 from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Members, Voter
-from lessor.core.wire.messages import CatchUpFrom, Leadership, Probe, RaiseVersion, Summary, Tick
+from lessor.core.wire.messages import CatchUpFrom, Leadership, Probe, Summary, Tick
 from lessor.core.wire.requests import Announce, ChangeKind, ChangeMember
+from lessor.core.wire.traits import NEEDS_UPGRADE
 
 from ...support.tiers import mostly_slow
 
@@ -55,7 +56,7 @@ class Network:
     def step(self, gateway, message):
         for send in gateway.step(message).sends:
             to = send.to
-            if isinstance(send.message, Members | RaiseVersion):
+            if isinstance(send.message, Members):
                 self.to_proposer.append(send.message)
             elif isinstance(send.message, CatchUpFrom):
                 if self.copies:
@@ -297,15 +298,11 @@ def test_a_node_without_a_key_is_refused():
     assert "copy node-4.pub to every node first" in network.send(ADD).refusal
 
 
-@pytest.mark.parametrize("down", [(5,), (4, 5)])
-def test_at_version_1_only_the_departing_node_may_be_down(down):
-    network = Network(5, versions.FIRST)
-    for node in down:
-        del network.hosts[at(node)]
-    assert f"node {down[0]} is down or is running an older release" in network.outcome(
-        ChangeMember(1, ChangeKind.REMOVE, 5, "", 0, 0)
-    )
-    assert set(network.to_proposer) == ({RaiseVersion(5)} if len(down) == 1 else set())
+@pytest.mark.parametrize("version", [versions.FIRST, versions.BASELINE - 1])
+def test_members_do_not_change_below_the_baseline(version):
+    network = Network(5, version)
+    assert NEEDS_UPGRADE in network.outcome(ChangeMember(1, ChangeKind.REMOVE, 5, "", 0, 0))
+    assert not network.to_proposer
 
 
 def test_the_first_new_node_must_reach_a_member_through_its_own_options():

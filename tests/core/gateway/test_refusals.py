@@ -5,16 +5,15 @@ from pathlib import Path
 import pytest
 
 from lessor.core.effects import ClientConnection
-from lessor.core.gateway import ClientMessage
 from lessor.core.gateway.refusals import Refusal, Refusals
 from lessor.core.limits import QUOTA_MEMORY_MS, QUOTAS_REPORTED_MAX
 from lessor.core.state.context import failed
-from lessor.core.wire import results, versions
+from lessor.core.wire import results
 from lessor.core.wire.commands import Ping
 from lessor.core.wire.messages import Leadership
-from lessor.core.wire.requests import Announce, Busy
+from lessor.core.wire.requests import Busy
 
-from ..support.access import claim, make_gateway
+from ..support.access import claim
 from ..support.gateways import OWN_BALLOT, GatewayHarness, request
 
 ANN = ClientConnection(b"1", "ann", restricted=True, requests_max=1)
@@ -22,7 +21,7 @@ ANN = ClientConnection(b"1", "ann", restricted=True, requests_max=1)
 
 @pytest.fixture
 def leader() -> GatewayHarness:
-    harness = make_gateway(versions.LATEST)
+    harness = GatewayHarness()
     harness.step(Leadership("leader", OWN_BALLOT, 2))
     return harness
 
@@ -58,14 +57,10 @@ def test_a_probe_for_the_leader_is_not_counted(leader: GatewayHarness) -> None:
     assert not counted(leader)
 
 
-@pytest.mark.parametrize(("version", "quota"), [(versions.QUOTA_IN_BUSY, 1), (versions.QUOTA_IN_BUSY - 1, 0)])
-def test_a_request_quota_is_named_to_clients_that_can_decode_it(
-    leader: GatewayHarness, version: int, quota: int
-) -> None:
-    leader.step(ClientMessage(ANN, Announce(version)))
+def test_a_request_quota_is_named(leader: GatewayHarness) -> None:
     ((_, busy),) = leader.send_requests(*[request(n, operation=claim(f"x{n}")) for n in (1, 2)], connection=ANN)
     assert isinstance(busy, Busy)
-    assert busy.requests_max == quota
+    assert busy.requests_max == 1
     assert counted(leader) == {"requests_quota": 1}
     assert leader.gateway.refusals.list_reached_quotas(leader.now_ms) == (("ann", "requests"),)
 

@@ -7,15 +7,13 @@ from random import Random
 import pytest
 
 from lessor.core import limits
-from lessor.core.ballot import Ballot
 from lessor.core.effects import ClientConnection
-from lessor.core.gateway import ClientMessage
 from lessor.core.gateway.refused_claims import RefusedClaims
 from lessor.core.paxos.learner import Learner
 from lessor.core.wire import versions
 from lessor.core.wire.commands import CreateNamespace, Describe, NamespaceConfig, Ping, Withdraw
 from lessor.core.wire.messages import Leadership
-from lessor.core.wire.requests import Announce, Busy, Redirect, Rejected
+from lessor.core.wire.requests import Busy, Rejected
 from lessor.core.wire.resources import Mode, Resource, overlaps
 
 from ...support.fake_service import World
@@ -25,9 +23,9 @@ from ..support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, re
 SLOW_DOWN_MS = limits.SHED_RETRY_MS
 
 
-def make_leader(client_version=versions.LATEST):
+def make_leader():
     leader = GatewayHarness()
-    leader.step(Leadership("leader", OWN_BALLOT, 2), ClientMessage(ALICE, Announce(client_version)))
+    leader.step(Leadership("leader", OWN_BALLOT, 2))
     report(leader, version=versions.LATEST)
     return leader
 
@@ -64,10 +62,6 @@ def test_only_the_new_work_of_the_busy_client_is_shed():
     assert leader.gateway.busiest_clients == (f"session {request(1).session} (1000)",)
     assert not ask(leader, 1, connection=BOB)
     assert not leader.send_requests(request(2_001), request(2_002, session=0, operation=Ping(())))
-
-
-def test_a_client_that_cannot_decode_the_hint_does_not_get_it():
-    assert ask(flood(make_leader(client_version=5)), 2_000) == [Busy(2_000)]
 
 
 def test_waiting_is_not_load_until_the_slots_are_full():
@@ -195,8 +189,8 @@ def refuse_for_capacity(leader, monkeypatch):
 
 
 def refuse_for_version(leader, monkeypatch):
-    report(leader, version=4)
-    assert ask(leader, 2_000, confirm_above_ms=1) == [Busy(2_000)]
+    report(leader, version=versions.BASELINE - 1)
+    assert ask(leader, 2_000) == [Busy(2_000)]
     report(leader, version=versions.LATEST)
 
 
@@ -228,32 +222,6 @@ def test_a_claim_that_waits_for_its_turn_uses_up_no_quota():
     leader.step()
     assert ask(leader, 2_001, connection=limited)
     assert not ask(leader, 2_000, connection=limited)
-
-
-def test_the_retries_of_an_older_client_are_put_back_in_order():
-    leader = make_leader(client_version=5)
-    report(leader, version=4)
-    assert ask(leader, 1, confirm_above_ms=1) == [Busy(1)]
-    assert not any(ask(leader, number) for number in (4, 2, 1, 5, 3))
-    leader.now_ms = leader.gateway.wake_at_ms
-    assert not leader.step()
-    assert [command.number for _, command in leader.submitted] == [1, 2, 3, 4, 5]
-
-
-@pytest.mark.parametrize("next_leader", [None, 1, 2])
-def test_a_claim_that_is_held_back_gets_a_response(next_leader):
-    leader = make_leader(client_version=5)
-    report(leader, version=4)
-    assert ask(leader, 1, confirm_above_ms=1)
-    assert not ask(leader, 2)
-    if next_leader:
-        role = "leader" if next_leader == 2 else "follower"
-        [(_, response)] = leader.step(Leadership(role, Ballot(9, next_leader), next_leader))
-        assert (type(response), response.number, response.indefinite) == (Redirect, 2, False)
-    else:
-        leader.now_ms = leader.gateway.wake_at_ms
-        assert leader.step() == [(ALICE, Busy(2))]
-    assert leader.gateway.wake_at_ms is None
 
 
 def conflict(left, right):

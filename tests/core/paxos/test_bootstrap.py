@@ -8,6 +8,7 @@ from lessor.core.paxos.bootstrap import Bootstrapper, initial_state
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.state.machine import StateMachine
+from lessor.core.wire import versions
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import ReplaceState
 
@@ -31,15 +32,21 @@ def nodes(*, cut=(), **third):
 
 
 def test_the_initial_state_lists_every_data_directory_and_is_written_once():
-    found = nodes()[1].bootstrap(500, 0, LONG, WALL_MS)
+    found = nodes()[1].bootstrap(2**60, 0, LONG, WALL_MS)
     assert found.members.voters == tuple(Voter(node, at, 11 * node, 1) for node, at in ENDPOINTS.items())
-    assert StateMachine.restore(initial_state(found).snapshot()).header.last_token == 500
+    assert StateMachine.restore(initial_state(found).snapshot()).header.last_token == 2**60
     learner = Learner(1, (1, 2, 3), StateMachine(), 11, joined=True)
     assert not learner.membership.is_voter
     assert learner.step(found).writes == [ReplaceState()]
     assert learner.membership.is_voter
     assert learner.step(nodes()[1].bootstrap(0, 0, LONG, WALL_MS)).writes == []
-    assert learner.state.header.last_token == 500
+    assert learner.state.header.last_token == 2**60
+
+
+@pytest.mark.parametrize("tokens_above", [0, 500])
+def test_a_new_cluster_serves_at_once_and_with_higher_tokens_than_any_predecessor(tokens_above):  # P5
+    header = initial_state(nodes()[1].bootstrap(tokens_above, 0, LONG, WALL_MS)).header
+    assert (header.version, header.last_token) == (versions.BASELINE, WALL_MS * limits.RESTORE_COUNTER_PER_MS)
 
 
 @pytest.mark.parametrize("link", [(a, b) for a in ENDPOINTS for b in ENDPOINTS if a != b])

@@ -11,6 +11,7 @@ import pytest
 from lessor.core import permissions
 from lessor.core.errors import InvariantBroken, Malformed
 from lessor.core.paxos.entry_failure import EntryFailed
+from lessor.core.state import first_version
 from lessor.core.state.commands import transactions
 from lessor.core.state.commands.access import NO_RULE, AccessControl
 from lessor.core.state.commands.claim_checks import ClaimChecks
@@ -23,7 +24,7 @@ from lessor.core.state.tables.pins import Pins
 from lessor.core.state.waiters.absences import Absences
 from lessor.core.state.waiters.permits import PermitWaiters
 from lessor.core.state.waiters.scheduler import Scheduler
-from lessor.core.wire import compat, versions
+from lessor.core.wire import versions
 from lessor.core.wire.access import RULES_NAMESPACE
 from lessor.core.wire.codec import INT_MAX
 from lessor.core.wire.commands import AdjustPermit, Claim, ClaimPermits, ClearMarks, Describe, ReadResult
@@ -81,7 +82,7 @@ def activity_buckets_of_no_length(read: Callable[..., Any], self: TimelineQuerie
     return read(self, query, can_see)
 
 
-def long_reason_for_an_old_client(_truncate: Callable[..., Any], text: str) -> str:
+def long_reason_in_version_1(_truncate: Callable[..., Any], text: str) -> str:
     return text
 
 
@@ -95,7 +96,7 @@ MUTANTS = [
     (Pins, "unpin", unpin_by_another_entity, ValueError),
     (ClaimCommands, "renew_many", token_repeated_in_a_renewal, KeyError),
     (TimelineQueries, "read_activity", activity_buckets_of_no_length, ZeroDivisionError),
-    (compat, "truncate_detail", long_reason_for_an_old_client, Malformed),
+    (first_version, "truncate_detail", long_reason_in_version_1, Malformed),
 ]
 
 

@@ -7,6 +7,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.quotas.size import reply_bytes
+from lessor.core.wire import causes
 from lessor.core.wire.codec import INT_MAX, encode
 from lessor.core.wire.commands import FOREVER, Cancel, Claim, CloseSession, OpenSession, Operation, Ping, Release, Renew
 from lessor.core.wire.resources import Mode, Resource
@@ -76,7 +77,7 @@ def test_waiting_claims_are_granted_in_order_and_notified() -> None:  # P7
         assert leases.holding_token("x") == position + 1
         following = sessions[position + 1] if position < 5 else 0
         leases.release(session, position + 1)
-        granted = ClaimStatus(position + 2, HELD, position + 2, leases.state.clock_ms + 10_000, 0)
+        granted = ClaimStatus(position + 2, HELD, position + 2, leases.state.clock_ms + 10_000, int(position < 4))
         assert leases.pop_notices(following) == ([granted] if following else [])
     assert leases.state.held == leases.state.waiting == 0
 
@@ -100,7 +101,7 @@ def test_a_wait_times_out_exactly_and_later_claims_move_up() -> None:
     leases.advance(299)
     assert leases.ping(ben, with_timeout).claims[0].phase == WAITING
     leases.advance(1)
-    assert leases.pop_notices(ben) == [ClaimStatus(with_timeout, GONE, 0, 0, 0, reason="timed_out")]
+    assert leases.pop_notices(ben) == [ClaimStatus(with_timeout, GONE, 0, 0, 0, cause=causes.TIMED_OUT)]
     assert leases.ping(ben, with_timeout).claims[0].phase == GONE
     assert leases.ping(carl, without_timeout).claims[0].waiters_ahead == 0
     leases.advance(5000)
@@ -207,7 +208,7 @@ def test_a_renewed_lease_is_not_ended_by_its_old_deadline() -> None:  # P4; in T
         assert leases.holding_token("x") == 1
     leases.advance(1)
     assert leases.holder("x") is None
-    assert leases.pop_notices(anna) == [ClaimStatus(1, GONE, 1, 0, 0, reason="expired")]
+    assert leases.pop_notices(anna) == [ClaimStatus(1, GONE, 1, 0, 0, cause=causes.EXPIRED)]
 
 
 def test_a_renewal_at_exactly_the_deadline_is_too_late() -> None:
@@ -520,7 +521,7 @@ def test_a_ping_returns_the_status_of_the_claims_of_its_own_session() -> None:
         ClaimStatus(2, HELD, 2, 10_000, 0),
         ClaimStatus(4, WAITING, 0, 0, 1),
         ClaimStatus(3, WAITING, 0, 0, 0),
-        ClaimStatus(1, GONE, 0, 0, 0),
+        ClaimStatus(1, GONE, 0, 0, 1),
         ClaimStatus(99, GONE, 0, 0, 0),
     )
 

@@ -232,19 +232,19 @@ def test_a_lease_clock_going_backwards_stops_the_node() -> None:
         leases.batch()
 
 
-@pytest.mark.parametrize("slot", [0, 1, 2, 4])
+@pytest.mark.parametrize("slot", [0, 1, 3, 5])
 def test_a_slot_out_of_order_stops_the_node(slot: int) -> None:
     leases = StateDriver()
     leases.advance(0)
-    assert leases.state.applied_upto == 2
-    with pytest.raises(InvariantBroken, match="cannot follow slot 2"):
+    assert leases.state.applied_upto == 3
+    with pytest.raises(InvariantBroken, match="cannot follow slot 3"):
         leases.state.apply(slot, NoOp())
 
 
 @pytest.mark.parametrize("data", [b"", b"\xff", encode(NoOp()), encode(claim("x"))])
 def test_a_command_that_cannot_be_read_stops_the_node(data: bytes) -> None:
     leases = StateDriver()
-    with pytest.raises(Corrupt, match="slot 2"):
+    with pytest.raises(Corrupt, match="slot 3"):
         leases.apply(Batch(leases.term, 0, (data,)))
 
 
@@ -339,7 +339,8 @@ def test_only_unrequested_changes_are_pushed() -> None:
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
     leases.claim(ben, "x", ttl_ms=1000, wait_ms=FOREVER)
-    assert leases.notices == [], "acknowledged changes are not pushed"
+    assert [(notice.session, notice.status.contended) for notice in leases.notices] == [(anna, True)]
+    leases.notices.clear()
     leases.advance(1000)
     leases.cancel(ben, 2)
     pushed = [(notice.session, notice.clock_ms, notice.status.claim, notice.status.phase) for notice in leases.notices]

@@ -86,7 +86,7 @@ def test_a_snapshot_is_finished_however_fast_the_state_changes(monkeypatch: pyte
         leases.batch(*[leases.command(session, Ping(())) for session in rng.sample(sessions, 12)])
         at[leases.state.applied_upto] = leases.state.snapshot()
     assert snapshot is not None
-    assert to_bytes(snapshot) == at[snapshot.slot]
+    assert to_bytes(snapshot).startswith(at[snapshot.slot])  # the history follows the state
     assert last <= len(sessions), "no step took longer than necessary"
 
 
@@ -130,7 +130,7 @@ def test_a_slice_of_large_claims_is_bounded_by_its_bytes(
             changes = False
         encoded.append([])
     assert not changes
-    assert to_bytes(snapshot) == leases.state.snapshot()
+    assert to_bytes(snapshot).startswith(leases.state.snapshot())
     assert max(sum(sizes[:-1]) for sizes in encoded) < limits.SNAPSHOT_SLICE_BYTES
 
 
@@ -144,7 +144,7 @@ def test_large_records_are_packed_in_several_slices(monkeypatch: pytest.MonkeyPa
     *slices, snapshot = make_snapshot(leases.state)
     assert len(slices) >= 10
     assert snapshot is not None
-    assert to_bytes(snapshot) == leases.state.snapshot()
+    assert to_bytes(snapshot).startswith(leases.state.snapshot())
 
 
 def test_a_snapshot_is_finished_although_large_claims_keep_changing() -> None:
@@ -156,7 +156,7 @@ def test_a_snapshot_is_finished_although_large_claims_keep_changing() -> None:
         assert slices < 50
         leases.batch(*[leases.command(session, Renew(claim.token, 6_000 + slices)) for claim in claims])
     assert snapshot is not None
-    assert to_bytes(snapshot) == leases.state.snapshot()
+    assert to_bytes(snapshot).startswith(leases.state.snapshot())
 
 
 def test_an_abandoned_snapshot_leaves_the_state_unchanged(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -174,7 +174,7 @@ def test_an_abandoned_snapshot_leaves_the_state_unchanged(monkeypatch: pytest.Mo
 def test_chunks_of_any_size_add_up_to_the_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     leases = StateDriver()
     leases.claim(leases.session(), "x")
-    data = leases.state.snapshot()
+    data = build_snapshot(leases.state)
     for size in (1, 7, len(data) - 1, len(data), len(data) + 1):
         monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", size)
         *_, snapshot = make_snapshot(leases.state)

@@ -7,12 +7,10 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Right
 from lessor.core.wire.commands import Claim, Operation
-from lessor.core.wire.messages import Summary
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import NOT_ALLOWED, Failed
 
 from ...support.leases import StateDriver
-from .gateways import GatewayHarness
 
 KEY, OTHER_KEY = b"k" * 32, b"l" * 32
 
@@ -41,9 +39,3 @@ def claim(*path: str, namespace: str = "n", mode: Mode = Mode.WRITE) -> Claim:
 
 def is_refused(result: Any) -> bool:
     return isinstance(result, Failed) and result.code == NOT_ALLOWED
-
-
-def make_gateway(version: int) -> GatewayHarness:
-    harness = GatewayHarness()
-    harness.step(Summary(0, 0, 0, 0, 0, 0, 0, version=version))
-    return harness

@@ -21,7 +21,6 @@ from lessor.core.state.snapshots import SnapshotJob, make_snapshot
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode, encode
 from lessor.core.wire.commands import Command, ListMarks, Transact
-from lessor.core.wire.compat import downgrade_for_client
 from lessor.core.wire.entries import Batch, Entry, Lead
 from lessor.core.wire.events import EventOrRun, expand_runs
 from lessor.core.wire.messages import Applied, Chosen, Events, Leadership, SaveSlice, SaveState, Submit, Tick, Vote
@@ -40,19 +39,14 @@ from lessor.core.wire.results import (
     VersionMismatch,
 )
 from lessor.storage.directory import DataDirectory
-from lessor.transport.feed import encode_event
 
 from ...support.leases import check_consistent
 from ...support.model.mark_rules import RULES, check_restore
 from ...support.model.mark_steps import Moment, apply_in_steps
 from ...support.model.permit_rules import PERMIT_RULES
 from ...support.saves import SavedRows
-from .first_release import check_first_release_fields
 from .snapshots import to_bytes
 from .timelines import EPOCH_MS
-
-CLIENT_VERSIONS = (None, *range(versions.FIRST + 1, versions.LATEST + 1))
-"""What a client may have announced."""
 
 
 def has_succeeded(operation: Any, result: Any) -> bool:
@@ -68,15 +62,10 @@ def has_succeeded(operation: Any, result: Any) -> bool:
 
 
 def check_readable(message: Any) -> None:
-    """Check that a message fits in a packet and can be decoded, in the format of each release."""
-    checked = None
-    for version in CLIENT_VERSIONS:
-        if (sent := downgrade_for_client(message, version)) != checked:
-            data, checked = encode(sent), sent
-            assert len(data) < limits.PACKET_BYTES_MAX
-            assert decode(data) == sent
-        if version is None:
-            check_first_release_fields(sent)
+    """Check that a message fits in a packet and can be decoded."""
+    data = encode(message)
+    assert len(data) < limits.PACKET_BYTES_MAX
+    assert decode(data) == message
 
 
 def check_mark_listings(state: StateMachine) -> None:
@@ -141,7 +130,7 @@ class CheckedNode:
                 break
             commands.append(self.queue.popleft())
         self._commands |= {command.tag: command for command in map(decode, commands)}
-        wall_ms = self.now_ms + self.wall_offset_ms if self.state.header.version >= versions.WALL_CLOCK else 0
+        wall_ms = self.now_ms + self.wall_offset_ms
         self.choose(Batch(self.term, self.now_ms - self._term_began_ms, tuple(commands), wall_ms))
 
     def choose(self, entry: Entry) -> None:
@@ -216,9 +205,7 @@ class CheckedNode:
         assert list(events) == self._follower_events, "a follower emits the same events (P1)"
         self._follower_events.clear()
         for event in expand_runs(events):
-            assert decode(encode(event)) == event
             check_readable(event)
-            encode_event(event)
 
     def start_snapshot(self) -> None:
         """Start a snapshot, which is built in slices between the next entries."""

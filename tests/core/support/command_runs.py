@@ -42,13 +42,13 @@ from lessor.core.wire.commands import (
     derive_proof,
 )
 from lessor.core.wire.entries import Batch, Lead, Members, NoOp, Voter
-from lessor.core.wire.requests import Announce, Request, Response
+from lessor.core.wire.requests import Request, Response
 from lessor.core.wire.resources import MARKER_DATA_PREFIX, MARKER_SUFFIX, Mode, Resource
 from lessor.core.wire.results import SESSION_STOLEN, STALE_NUMBER, Failed, SessionOpened
-from lessor.core.wire.traits import downgrade
 from lessor.storage.directory import DataDirectory, Identity
 
-from .checked_node import CLIENT_VERSIONS, CheckedNode
+from ...support.old_logs import downgrade, required_version
+from .checked_node import CheckedNode
 from .mark_operations import draw_mark_operation
 from .odd_operations import KEY_NAMES, OPERATIONS, PATHS, POOLS, RESOURCE_KINDS, OddOperations
 from .permit_operations import draw_permit_operation
@@ -98,7 +98,6 @@ CLIENT_COUNT = 4
 class Client:
     identity: bytes
     key_name: str
-    version: int | None
     session: int = 0
     proof: int = 0
     last_number: int = 0
@@ -120,6 +119,7 @@ def run_commands(
     patched["SAVE_EVERY_MS"] = 5_000  # each save waits for the disk
     with ExitStack() as stack:
         stack.enter_context(mock.patch.multiple(limits, **patched))
+        stack.enter_context(mock.patch.object(versions, "BASELINE", versions.FIRST))  # to write logs under old rules
         path = Path(stack.enter_context(TemporaryDirectory()))
         directory = stack.enter_context(DataDirectory(path, Identity("test", 1, (1,))))
         run = _Run(rng, directory, mark_share, permit_share, has_keys=has_keys)
@@ -165,7 +165,7 @@ class _Run:
         self._operations = OddOperations(rng)
         self._pending: dict[tuple[bytes, int], tuple[Client, Request]] = {}
         key_names = ("admin", *KEY_NAMES, KEY_NAMES[0]) if has_keys else ("",) * CLIENT_COUNT
-        self._clients = [Client(bytes([n]), name, rng.choice(CLIENT_VERSIONS)) for n, name in enumerate(key_names)]
+        self._clients = [Client(bytes([n]), name) for n, name in enumerate(key_names)]
         # Runs differ in what they send most, because a state only grows deep if little tears it down.
         factors = rng.choice(((1,), (0.2, 1, 2), (0.2, 0.2, 0.2, 0.2, 3)))
         self._weights = [
@@ -184,7 +184,6 @@ class _Run:
     def run(self, version: int, steps: int) -> None:
         rng, node = self._rng, self.node
         self._upgrade(version)
-        self._connect()
         for step in range(steps):
             if step % 100 == 10 or step == 3:
                 self._give_rights()
@@ -220,8 +219,7 @@ class _Run:
         else:
             (kind,) = rng.choices(OPERATIONS, self._weights)
             operation = self._operations.build(kind, state, client.session)
-            if rng.random() < 0.95:
-                operation = downgrade(operation, self._version)
+            operation = downgrade(operation, self._version)
             for _ in range(rng.choices((1, 2, 6), (94, 4, 2))[0]):
                 self._send(client, operation)
 
@@ -271,21 +269,16 @@ class _Run:
 
     def _send_request(self, client: Client, request: Request) -> None:
         self.recent.append(request)
-        self._pending[client.identity, request.number] = client, request
-        self.node.to_gateway(ClientMessage(self._connection(client), decode(encode(request))))
+        connection, request = self._connection(client), decode(encode(request))
+        if required_version(request.operation, restricted=connection.restricted) <= self._version:
+            self._pending[client.identity, request.number] = client, request
+            self.node.to_gateway(ClientMessage(connection, request))
 
     def _connection(self, client: Client) -> ClientConnection:
-        if not client.key_name:
+        if not client.key_name or self._version < versions.ACCESS_CONTROL:
             return ClientConnection(client.identity)
-        rule = self.node.state.access.rules.get(client.key_name)
-        restricted = client.key_name in KEY_NAMES and (self._version >= versions.ACCESS_CONTROL or client.version == 2)
+        rule, restricted = self.node.state.access.rules.get(client.key_name), client.key_name in KEY_NAMES
         return ClientConnection(client.identity, client.key_name, restricted, rule.quota.requests if rule else 0, "::1")
-
-    def _connect(self) -> None:
-        self._pending.clear()
-        for client in self._clients:
-            if client.version is not None:
-                self.node.to_gateway(ClientMessage(self._connection(client), Announce(client.version)))
 
     def _receive(self, connection: ClientConnection, message: Any) -> None:
         client, request = self._pending.pop((connection.identity, getattr(message, "number", None)), (None, None))
@@ -334,7 +327,7 @@ class _Run:
             case "restart":
                 has_host = version >= versions.HOST_REPORTS and rng.random() < 0.5
                 node.restart(self._report(rng.choice((0, 1, 1_000, 40_000))) if has_host else None)
-                self._connect()
+                self._pending.clear()
             case "crowd":
                 self._crowd()
             case "idle":
@@ -356,7 +349,7 @@ class _Run:
                 self._fill_queues()
                 closed_ms = rng.choice((0, 1_000, 3_000))
                 node.replace_state(build_initial_state(node.state, 78, node.now_ms + node.wall_offset_ms, closed_ms))
-                self._connect()
+                self._pending.clear()
                 self._fill_queues()
                 node.start_snapshot()
 

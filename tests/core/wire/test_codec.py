@@ -136,7 +136,7 @@ sessions held waiting revision counters namespaces semaphores pins registers lap
 joined_as epoch refusal incarnation last_token progress conditions listening
 119 SessionStolen session attach
 120 StateHeader applied_upto clock_ms base_ms term last_token last_claim last_session revision last_item version \
-cluster members sweeps grant_from start_revision
+cluster members sweeps grant_from start_revision tokens_may_lag
 121 CachedReply number result
 122 SessionRecord session key timeout_ms description expires_at_ms acked_below refused_below replies namespace \
 attach owner unresponsive_since_ms grace_ends_ms verifier

@@ -12,12 +12,11 @@ from lessor.core.wire import commands as c
 from lessor.core.wire import versions
 from lessor.core.wire.codec import to_list
 from lessor.core.wire.messages import Leadership
-from lessor.core.wire.traits import OPTIONAL_FIELDS, TRAITS, Kind, downgrade, required_version
+from lessor.core.wire.traits import TRAITS, Kind
 
 from ...support.operations import ALL_OPERATIONS
 from ...support.wire_values import random_instance
-from ..support.access import make_gateway
-from ..support.gateways import OWN_BALLOT, request
+from ..support.gateways import OWN_BALLOT, GatewayHarness, request
 
 FORMATS = {
     1: {40: 4, 41: 0, 42: 1, 43: 4, 44: 9, 45: 1, 46: 2, 47: 1, 48: 2, 49: 3, 50: 7, 51: 6, 52: 1, 53: 6, 54: 2,
@@ -33,6 +32,7 @@ FORMATS = {
     9: {44: 13, 45: 2, 47: 5, 224: 5, 225: 5},
     10: {176: 5, 177: 4, 202: 6, 203: 6, 204: 4, 212: 11},
     11: {248: 1, 249: 1},
+    12: {},
 }  # fmt: skip
 """The codes that each state version added or extended, with their field counts. A released version never changes."""
 
@@ -70,12 +70,6 @@ def can_decode(version: int, value: Any) -> bool:
     return len(items) <= known and can_decode(version, tuple(parts))
 
 
-def list_demands(operation: Any) -> list[Any]:
-    """Return the fields that change what an operation means, so that an older cluster must refuse it instead."""
-    parts = getattr(operation, "steps", (operation,))
-    return [getattr(part, name, 0) for part in parts for name in ("mark_ms", "once", "any_of", "done")]
-
-
 def test_every_operation_has_traits_and_an_example() -> None:
     assert set(TRAITS) == set(get_args(c.Operation)) == {c.KeepAlive, *map(type, ALL_OPERATIONS)}
 
@@ -108,25 +102,11 @@ def test_a_write_that_refers_to_a_lease_acts_for_its_holder() -> None:  # P3
 def test_the_gateway_admits_only_what_that_version_can_decode(version: int) -> None:  # P1
     admitted = set()
     for operation in variants():
-        harness = make_gateway(version)
+        harness = GatewayHarness(version)
         harness.step(Leadership("leader", OWN_BALLOT, 2))
         harness.send_requests(request(1, operation=operation))
         for _, command in harness.submitted:
             assert can_decode(version, command), command
             admitted.add(type(operation))
-    assert admitted == {kind for kind, traits in TRAITS.items() if traits.since <= version} - {c.KeepAlive}
-
-
-@pytest.mark.slow
-@EACH_VERSION
-def test_a_downgrade_removes_exactly_what_that_version_cannot_decode(version: int) -> None:
-    for operation in variants():
-        if isinstance(operation, (c.Transact, *OPTIONAL_FIELDS)):
-            older = downgrade(operation, version)
-            assert list_demands(older) == list_demands(operation)
-            if any(list_demands(operation)) and version < versions.MARKS:
-                assert required_version(older, restricted=False) > version
-                continue
-            assert can_decode(version, older)
-            assert required_version(older, restricted=False) <= version
-            assert (older == operation) == can_decode(version, operation)
+    known = {kind for kind, traits in TRAITS.items() if traits.since <= version} - {c.KeepAlive}
+    assert admitted == (known if version >= versions.BASELINE else set())

@@ -39,10 +39,10 @@ from lessor.core.wire.results import (
     SessionOpened,
     Transacted,
 )
-from lessor.core.wire.traits import INSPECTIONS
 
 from ..backlogs import has_backlog
 from ..leases import check_consistent, check_nothing_overdue
+from ..old_logs import INSPECTIONS
 from ..saves import SavedRows
 from .lease_model import failed
 from .lease_model_full import LeaseModel, decode_command

@@ -43,7 +43,6 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.events import AUDITED
 from lessor.core.wire.inspection import ReadTimeline, Scope, Search
 from lessor.core.wire.messages import Leadership
-from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import (
     ClaimStatus,
@@ -61,8 +60,8 @@ from lessor.core.wire.traits import AUDITED_OPERATIONS
 from ....support.leases import StateDriver, replay_log, sample_history
 from ....support.operations import ALL_OPERATIONS
 from ....support.tiers import mostly_slow
-from ...support.access import KEY, OTHER_KEY, Service, claim, is_refused, make_gateway
-from ...support.gateways import OWN_BALLOT, request
+from ...support.access import KEY, OTHER_KEY, Service, claim, is_refused
+from ...support.gateways import OWN_BALLOT, GatewayHarness, request
 
 OWN_SESSION = {"Withdraw", "CloseSession", "Ping", "Cancel", "KeepAlive", "RenewMany", "BindSession", "ReportDeaths"}
 LOOKUPS = {"Validate", "ListBlockers"}
@@ -342,7 +341,7 @@ def test_a_command_without_a_key_encodes_to_the_same_size_as_before() -> None:
 def test_a_request_enters_the_log_with_the_rule_of_its_key() -> None:
     """This also holds if the request was deferred during an election."""
     ann, admin = ClientConnection(b"1", "ann", restricted=True), ClientConnection(b"2", "boss")
-    harness = make_gateway(versions.ACCESS_CONTROL)
+    harness = GatewayHarness()
     harness.step(Leadership("candidate", OWN_BALLOT, 3), Leadership("candidate", OWN_BALLOT, 0))
     harness.send_requests(request(1), connection=ann)
     assert harness.submitted == []
@@ -373,20 +372,10 @@ def test_every_audited_event_records_the_client_address(monkeypatch: pytest.Monk
     assert [event for event in events if event.kind in AUDITED and not event.address] == []
     assert any(event.kind == "granted" and not event.address for event in events)
     ann = ClientConnection(b"1", "ann", address="192.0.2.7")
-    harness = make_gateway(versions.ACCESS_CONTROL)
+    harness = GatewayHarness()
     harness.step(Leadership("leader", OWN_BALLOT, 2))
     harness.send_requests(request(1, operation=Break(1, "it hangs")), request(2), connection=ann)
     assert [each.address for _, each in harness.submitted] == ["192.0.2.7", ""]
-
-
-def test_a_limited_client_waits_until_all_nodes_support_access_control() -> None:
-    """Without its rule in the log, the client would be unrestricted."""
-    harness = make_gateway(versions.ACCESS_CONTROL - 1)
-    harness.step(Leadership("leader", OWN_BALLOT, 2))
-    assert harness.send_requests(request(1), connection=ClientConnection(b"1", "ann", restricted=True))[0][1] == Busy(1)
-    assert harness.send_requests(request(2, operation=Allow("ann", KEY, ())))[0][1] == Busy(2)
-    harness.send_requests(request(3), connection=ClientConnection(b"2", "boss"))
-    assert [command.key_name for _, command in harness.submitted] == [""]
 
 
 def test_a_repeated_request_number_does_not_reveal_a_hidden_holder() -> None:

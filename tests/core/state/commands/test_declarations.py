@@ -7,19 +7,17 @@ from typing import Any
 import pytest
 
 from lessor.core import limits, permissions
-from lessor.core.effects import ClientConnection
 from lessor.core.gateway import ClientMessage
 from lessor.core.wire import commands as c
 from lessor.core.wire import requests, versions
 from lessor.core.wire.access import Allow, Grant, ListKeys, Revoke, Right
 from lessor.core.wire.inspection import ListBlockers, ReadActivity, ReadTimeline, Scope, Search
-from lessor.core.wire.messages import Leadership
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus, DeadlockDetected, Denied
 
 from ....support.leases import check_consistent
-from ...support.access import KEY, Service, claim, is_refused, make_gateway
-from ...support.gateways import OWN_BALLOT, request
+from ...support.access import KEY, Service, claim, is_refused
+from ...support.gateways import request
 
 SEE, HOLD, MANAGE, OPERATE = Right
 AT = ("n", ("x",))
@@ -135,17 +133,11 @@ def test_no_command_reaches_a_lease_outside_the_scope_indirectly() -> None:
     assert is_refused(service.execute_as("ann", c.PutRegister("n", ("a", "b"), token, 0, b"x")))
 
 
-def test_under_version_3_a_log_is_applied_as_before_and_the_gateway_refuses() -> None:
+def test_under_version_3_a_log_is_applied_as_before() -> None:
     service = Service()
     service.state.header.version = versions.ACCESS_CONTROL
     service.execute(service.admin, replace(claim("x"), detached=True))
     assert isinstance(service.execute_as("eve", c.Amend(1, to_read=True)), ClaimStatus)
-    harness = make_gateway(versions.ACCESS_CONTROL)
-    harness.step(Leadership("leader", OWN_BALLOT, 2))
-    eve = ClientConnection(b"1", "eve", restricted=True)
-    for operation in (c.Amend(1), c.PurgeRegisters(*AT, below=True), Allow("ann", b"", (), bytes_max=9)):
-        assert harness.send_requests(request(1, operation=operation), connection=eve) == [(eve, requests.Busy(1))]
-    assert harness.send_requests(request(2, operation=c.Amend(1))) == []
 
 
 @pytest.mark.parametrize("version", [versions.ACCESS_CONTROL, versions.LATEST])

@@ -10,12 +10,10 @@ from lessor.core.errors import BadRequest, Malformed
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.persistence.saving import to_primitives
 from lessor.core.state.restore import find_longest_lease
-from lessor.core.wire import causes, versions
+from lessor.core.wire import causes
 from lessor.core.wire import commands as c
 from lessor.core.wire.access import Allow, Grant, Right
-from lessor.core.wire.compat import downgrade_for_client
 from lessor.core.wire.inspection import ListBlockers
-from lessor.core.wire.requests import Response
 from lessor.core.wire.resources import COUNT, OBSERVE, READ, Resource
 from lessor.core.wire.results import CANNOT_GROW, HELD, NOT_ALLOWED, WAITING, Denied, NotHeld, Released, Throttled
 from lessor.core.wire.validation import check_operation
@@ -215,16 +213,6 @@ def test_a_limit_refuses_only_new_work(service, monkeypatch, limit):
         assert service.execute_as("ann", once(name), session).cause == causes.ALREADY_MARKED
     for operation in (once("c"), mark("c"), permit("c", limit=1)):
         assert exceeded_quota(service.execute_as("ann", operation, session)) == limit
-
-
-@pytest.mark.parametrize(("version", "words"), [(versions.MARKS, "1 of them are marks"), (versions.LATEST, "1 marks")])
-def test_an_older_client_is_told_in_words_that_marks_fill_its_quota(service, version, words):
-    service.state.header.version = version
-    service.set_quota("ann", 0, 1, 0)
-    session = service.open("ann").session
-    service.execute_as("ann", mark("a"), session)
-    response = Response(1, 0, service.execute_as("ann", mark("b"), session))
-    assert words in downgrade_for_client(response, versions.MARKS - 1).result.message
 
 
 # --- permits ---------------------------------------------------------------------------------------------------------

@@ -29,7 +29,6 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.events import RenewalRun, expand_runs
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Renewed, RenewedMany
-from lessor.core.wire.traits import required_version
 
 from ....support.leases import StateDriver, check_consistent, claim
 
@@ -169,7 +168,6 @@ def test_request_quota_is_charged_by_the_number_of_leases():
     assert limiter.take(client, operation, 0)  # 11 requests, of which the bucket and its overdraft cover 4
     assert not limiter.take(client, operation, 3_999)
     assert limiter.take(client, Ping(()), 4_000)
-    assert required_version(operation, restricted=False) == versions.BULK_RENEWALS
 
 
 def test_paths_of_an_ended_lease_are_not_kept_for_the_rest_of_its_group():  # no quota covers them (P10)

@@ -7,10 +7,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import commands as c
-from lessor.core.wire.access import Allow, ListKeys, Quota
-from lessor.core.wire.codec import to_list
-from lessor.core.wire.compat import downgrade_for_client
-from lessor.core.wire.requests import Response
+from lessor.core.wire.access import Allow, Quota
 from lessor.core.wire.results import Done, Purged, Register, Transacted, VersionMismatch
 
 from ....support.leases import check_consistent
@@ -89,14 +86,3 @@ def test_a_purge_is_paginated_identically_on_a_restored_node(monkeypatch: pytest
         assert replica.snapshot() == service.state.snapshot()
         after = page.cursor
     assert [record.namespace for record in replica.registers.table.records()] == [""] * 3, "only the rules are left"
-
-
-@pytest.mark.parametrize("version", [None, 3])
-def test_older_clients_can_read_rules_and_refusals(version: int | None) -> None:
-    service = Service()
-    service.execute(service.admin, Allow("ann", b"", (), bytes_max=5_000))
-    assert "quota of 5000" in downgrade_for_client(Response(1, 0, fill(service, "ann")[1]), version).result.message
-    page: Any = service.execute(0, ListKeys(0, 1))
-    assert page.keys[0].bytes_max == 5_000 > page.keys[0].bytes_used > 0
-    (info,) = downgrade_for_client(Response(1, 0, page), version).result.keys
-    assert (len(to_list(info)), len(to_list(info.rule))) == (4, 3)

@@ -22,6 +22,7 @@ from lessor.core.wire.commands import (
     Unpin,
     UpdateSemaphore,
 )
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.results import Declined, Done, Register, Released, Renewed, Transacted
 
 from ....support.leases import StateDriver, check_consistent
@@ -82,7 +83,7 @@ def test_a_failed_check_stops_the_whole_transaction(check: Any) -> None:
     service = Service()
     declined = service.transact([TokenHeld(1), check], [PutRegister(*X, 1, 0, b"state"), Release(1)])
     assert (declined.part, declined.index) == ("check", 1)
-    assert declined.reason
+    assert format_reason(declined)
     assert service.leases.holding_token("x") == 1
 
 
@@ -102,14 +103,14 @@ def test_an_impossible_step_stops_the_whole_transaction(step: Any, reason: str) 
     service = Service()
     declined = service.transact([], [Pin(*X, "e"), step])
     assert (declined.part, declined.index) == ("step", 1)
-    assert reason in declined.reason
+    assert reason in format_reason(declined)
     assert service.leases.state.pins.get_entities(*X) == ()
 
 
 def test_a_lease_without_a_ttl_cannot_be_renewed_in_a_transaction_either() -> None:
     service = Service()
     held = service.leases.claim(service.anna, "y")
-    assert "lives as long as its session" in service.transact([], [Renew(held.token, 0)]).reason
+    assert "lives as long as its session" in format_reason(service.transact([], [Renew(held.token, 0)]))
 
 
 def test_an_overdue_lease_is_renewed_before_its_last_pin_is_removed() -> None:

@@ -14,6 +14,7 @@ from lessor.core.errors import Malformed
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.persistence.saving import to_primitives
 from lessor.core.state.records import StateHeader
+from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps, encode, loads, to_list
 from lessor.core.wire.commands import (
     FOREVER,
@@ -197,7 +198,7 @@ def populated_state() -> StateMachine:
     leases.describe("x")
     leases.advance(600)
     assert (leases.state.sessions, leases.state.held, leases.state.waiting) == (2, 6, 4)
-    assert all(to_primitives(leases.state)), "a record of each kind that this state version has"
+    assert all(to_primitives(leases.state)[:-2]), "a record of each kind but marks and pools"
     return leases.state
 
 
@@ -298,6 +299,10 @@ def observer_without_watermark(records: Records) -> None:
 
 
 def overdue_lease_without_pin(records: Records) -> None:
+    """Later versions may leave a deadline for the next entry."""
+    records[0].version, records[0].tokens_may_lag = versions.BOUNDED_WORK - 1, False
+    del records[NAMESPACES + 1 :]
+    assert StateMachine.restore(pack(records))
     records[PINS][0].path = ("other",)
 
 
@@ -382,7 +387,7 @@ TAMPERED = [
 @pytest.mark.parametrize("tamper", mostly_slow(TAMPERED))
 def test_inconsistent_records_are_refused(tamper: Callable[[Records], None]) -> None:  # P11
     state = populated_state()
-    records = [state.header, *[table.records() for table in state.tables.values()][:7]]  # those of version 1
+    records = [state.header, *[table.records() for table in state.tables.values()]]
     assert StateMachine.restore(pack(records)).snapshot() == state.snapshot()
     tamper(records)
     with pytest.raises(Malformed):

@@ -9,7 +9,7 @@ from lessor.client.views import build_lease_view
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.persistence.saving import clear_changes
-from lessor.core.wire import versions
+from lessor.core.wire import causes, versions
 from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
@@ -56,7 +56,7 @@ class Service(StateDriver):
 
     def freed(self) -> list[int]:
         """Return the observers notified since the last call that their path is free."""
-        return [status.claim for status in self.pop_notices(self.ben) if status.reason == "it is free"]
+        return [status.claim for status in self.pop_notices(self.ben) if status.cause == causes.FREE]
 
 
 # --- descriptions ----------------------------------------------------------------------------------------------------
@@ -262,9 +262,9 @@ def test_events_of_the_batch_that_reads_them_follow_on_the_next_page() -> None:
 
 def test_observing_a_free_path_returns_at_once_and_leaves_nothing_behind() -> None:  # P10
     service = Service()
-    assert service.observe("x") == ClaimStatus(0, ClaimPhase.GONE, 0, 0, 0, reason="it is free")
+    assert service.observe("x") == ClaimStatus(0, ClaimPhase.GONE, 0, 0, 0, cause=causes.FREE)
     service.acquire(Resource(("x",)))
-    assert service.observe("x", wait_ms=0).reason == "it is held"
+    assert service.observe("x", wait_ms=0).cause == causes.HELD
     assert service.state.waiting == 0
 
 
@@ -284,6 +284,7 @@ def test_an_observer_blocks_no_claim() -> None:
     service.observe("x")
     second = service.acquire(Resource(("x",)))
     assert second.waiters_ahead == 0
+    service.pop_notices(service.anna)
     service.release(service.anna, held.token)
     assert [status.phase for status in service.pop_notices(service.anna)] == [ClaimPhase.HELD]
 
@@ -316,7 +317,7 @@ def test_an_observer_ends_by_timeout_cancellation_or_the_end_of_its_session() ->
     second = service.observe("x")
     service.observe("x")
     service.advance(500)
-    assert [status.reason for status in service.pop_notices(service.ben)] == ["timed_out"]
+    assert [status.cause for status in service.pop_notices(service.ben)] == [causes.TIMED_OUT]
     service.cancel(service.ben, second.claim)
     service.close(service.ben)
     assert service.state.waiting == 0
@@ -329,7 +330,7 @@ def test_registers_and_pins_do_not_block_an_observer() -> None:
     service.execute(service.anna, PutRegister("n", ("x",), held.token, 0, b""))
     service.execute(service.anna, Pin("n", ("x",), "e"))
     service.release(service.anna, held.token)
-    assert service.observe("x").reason == "it is free"
+    assert service.observe("x").cause == causes.FREE
 
 
 def test_an_unconfirmed_grant_is_shown_to_end_with_its_session() -> None:

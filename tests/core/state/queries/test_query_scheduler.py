@@ -243,7 +243,7 @@ def test_a_key_pays_for_the_work_of_its_scans_but_can_still_renew(gateway: Gatew
     gateway.now_ms += 1_900
     gateway.step()
     requests = request(2, operation=SCAN), request(3, operation=Renew(1, 0))
-    assert gateway.send_requests(*requests, connection=guest) == [(guest, Busy(2))]
+    assert gateway.send_requests(*requests, connection=guest) == [(guest, Busy(2, 0, guest.requests_max))]
     gateway.now_ms += 200
     gateway.step()
     assert gateway.send_requests(request(4, operation=SCAN), connection=guest) == []

@@ -23,11 +23,10 @@ from lessor.core.wire.commands import (
     OpenSession,
     ResizeSemaphore,
 )
-from lessor.core.wire.inspection import SORT_ORDERS, ListBlockers, ReadActivity, ReadTimeline, Scope, Search, SortKey
+from lessor.core.wire.inspection import SORT_ORDERS, ListBlockers, Search, SortKey
 from lessor.core.wire.labels import add_label, split_label
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import NotHeld
-from lessor.core.wire.traits import required_version
 
 from ....support.model.history_generator import HistoryGenerator
 from ....support.tiers import mostly_slow
@@ -50,12 +49,6 @@ def blockers(service: Service, status: Any, key_name: str = "") -> list[tuple[in
         (item.depth, item.reason, "/".join(item.path), "".join(other.holder for other in item.claims + item.tombstones))
         for item in service.query(ListBlockers(status.claim), key_name).blockers
     ]
-
-
-def test_the_queries_stay_out_of_a_log_that_older_nodes_read() -> None:
-    scope = Scope("", (), 1)
-    for query in (Search("claims", "claim"), ListBlockers(1), ReadTimeline(scope, 1), ReadActivity(scope, 1)):
-        assert required_version(query, restricted=False) == required_version(query, restricted=True) == 4
 
 
 # --- searches --------------------------------------------------------------------------------------------------------

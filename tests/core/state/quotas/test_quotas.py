@@ -263,7 +263,9 @@ def test_the_gateway_returns_busy_over_the_quota_and_others_are_served() -> None
     harness.gateway.summary = replace(harness.gateway.summary, version=versions.LATEST)
     ann, bob = ClientConnection(b"1", "ann", True, 2), ClientConnection(b"2", "bob", True)
     claim_owners = [request(number, operation=claim(f"x{number}")) for number in range(1, 5)]
-    assert harness.send_requests(*claim_owners, connection=ann) == [(ann, Busy(3)), (ann, Busy(4))]
+    assert harness.send_requests(*claim_owners, connection=ann) == [
+        (ann, Busy(number, limits.SHED_RETRY_MS, 2)) for number in (3, 4)
+    ]
     assert harness.send_requests(*claim_owners, connection=bob) == []
     harness.now_ms += 1_000
     harness.step()

@@ -10,9 +10,7 @@ from lessor.core.state import snapshots
 from lessor.core.wire import commands as c
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow
-from lessor.core.wire.compat import downgrade_for_client
 from lessor.core.wire.reasons import format_reason
-from lessor.core.wire.requests import Response
 from lessor.core.wire.results import HELD, SessionOpened
 
 from ....support.leases import check_consistent
@@ -141,14 +139,12 @@ def test_there_is_no_reserve_until_every_node_knows_it(limit, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [versions.MARKS, versions.LATEST])
 @pytest.mark.parametrize("limit", [*COUNT_LIMITS, "marks", *BYTE_LIMITS])
-def test_a_refusal_names_what_fills_the_space_and_the_command_that_frees_it(limit, version, monkeypatch):
+def test_a_refusal_names_what_fills_the_space_and_the_command_that_frees_it(limit, monkeypatch):
     service = Limited(limit, monkeypatch)
     service.fill("permit")
     service.fill("permit")
-    refusal = downgrade_for_client(Response(1, 0, service.ask("permit")), version).result
-    text = format_reason(refusal) if version == versions.LATEST else refusal.message
+    text = format_reason(service.ask("permit"))
     assert ("rate limits" if limit in BYTE_LIMITS else "50 permits of rate limits") in text
     assert "`lessor break NAME --marks --below --reason TEXT --namespace NAMESPACE`" in text
 

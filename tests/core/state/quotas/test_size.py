@@ -37,6 +37,7 @@ from lessor.core.wire.commands import (
     Unpin,
     UpdateSemaphore,
 )
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus, Denied, Done, Failed, NotHeld, Released, Renewed
 
@@ -98,7 +99,7 @@ def test_nothing_is_added_to_a_full_state_and_the_response_names_the_limit(
     response = service.do(adds(service))
     assert isinstance(response, Failed)
     assert response.code == "too_many"
-    assert str(MOST) in response.message
+    assert str(MOST) in format_reason(response)
     check_consistent(service.state)
     service.do(EraseRegister("n", ("x", "1"), service.token, ANY_VERSION))
     assert not isinstance(service.do(adds(service)), Failed), "there is room again"

@@ -21,6 +21,7 @@ from lessor.core.wire.commands import (
     PutRegister,
     Renew,
 )
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, Done, Failed, NamespaceInfo, RecordPage
 
@@ -109,7 +110,7 @@ def test_a_claim_without_a_ttl_gets_the_default_ttl() -> None:
 def test_no_ttl_is_longer_than_the_maximum() -> None:
     service = Service(ttl_max_ms=1000)
     refused = service.acquire("x", ttl_ms=1001)
-    assert (error_code(refused), "up to 1 s, not 1.001 s" in refused.message) == ("ttl_too_long", True)
+    assert (error_code(refused), "up to 1 s, not 1.001 s" in format_reason(refused)) == ("ttl_too_long", True)
     token = service.acquire("x", ttl_ms=1000).token
     assert error_code(service.do(Renew(token, 1001))) == "ttl_too_long"
     assert service.do(Renew(token, 1000)).expires_at_ms == 1000
@@ -120,7 +121,7 @@ def test_the_limit_on_claims_of_a_namespace_is_enforced() -> None:  # P10
     held = service.acquire("x").token
     service.do(claim("x", wait_ms=FOREVER, namespace="n"))
     refused = service.acquire("y")
-    assert (error_code(refused), "2 claims in namespace 'n'" in refused.message) == ("too_many", True)
+    assert (error_code(refused), "2 claims in namespace 'n'" in format_reason(refused)) == ("too_many", True)
     assert isinstance(service.do(claim("y", namespace="other")), ClaimStatus), "others are free to claim"
     service.release(service.anna, held)
     assert service.acquire("y").phase == ClaimPhase.HELD
@@ -145,11 +146,10 @@ def test_contradictory_settings_change_nothing() -> None:
     assert service.info().config == NamespaceConfig(default_ttl_ms=1000)
 
 
-@pytest.mark.parametrize("operation", [AlterNamespace("n", NamespaceConfig()), DropNamespace("n", force=True)])
-def test_only_a_created_namespace_can_be_altered_or_dropped(operation: Any) -> None:
+def test_only_a_created_namespace_can_be_altered() -> None:
     service = Service()
     service.acquire("x")
-    assert error_code(service.do(operation)) == "no_such_namespace"
+    assert error_code(service.do(AlterNamespace("n", NamespaceConfig()))) == "no_such_namespace"
     assert service.state.held == 1
 
 
@@ -180,11 +180,12 @@ def test_dropping_a_namespace_notifies_its_claims_and_grants_none() -> None:
     request = Claim("n", (Resource(("x",)), Resource(("y",))), "ben", b"", 0, FOREVER, detached=False)
     service.execute(ben, request)
     service.pop_event_kinds()
+    service.pop_notices(service.anna)
     service.do(DropNamespace("n", force=True))
     assert service.pop_event_kinds() == ["cancelled", "broken", "namespace_dropped"]
     for session in (service.anna, ben):
-        [notices] = service.pop_notices(session)
-        assert (notices.phase, notices.reason) == (ClaimPhase.GONE, "its namespace was dropped")
+        [notice] = service.pop_notices(session)
+        assert (notice.phase, format_reason(notice)) == (ClaimPhase.GONE, "its namespace was dropped")
     assert len(service.state.registers.table) == 0
 
 

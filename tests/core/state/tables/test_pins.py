@@ -7,6 +7,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.commands import Adopt, Claim, ListRecords, Pin, Unpin
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Done, Failed, RecordPage
 
@@ -43,9 +44,8 @@ def test_a_pinned_lease_does_not_expire_until_its_last_pin_is_gone() -> None:
     assert service.holding_token("x") == 1
     service.unpin("machine-2")
     assert service.holder("x") is None
-    assert [status.reason for status in service.pop_notices(service.ben)] == [
-        "it was overdue, and its last pin is gone"
-    ]
+    ended = [status for status in service.pop_notices(service.ben) if not status.pinned]
+    assert list(map(format_reason, ended)) == ["it was overdue, and its last pin is gone"]
 
 
 def test_a_lease_unpinned_in_time_lasts_until_its_deadline() -> None:  # P4

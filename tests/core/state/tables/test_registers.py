@@ -6,6 +6,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.wire.commands import ANY_VERSION, Claim, EraseRegister, GetRegister, PutRegister
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import Done, Failed, NotHeld, Register, VersionMismatch
 
@@ -125,5 +126,5 @@ def test_the_limit_on_registers_is_enforced(monkeypatch: pytest.MonkeyPatch) -> 
     assert isinstance(service.put(token.token), Register)  # type: ignore[union-attr]
     refused = service.put(token.token, path=("y",))  # type: ignore[union-attr]
     assert isinstance(refused, Failed)
-    assert (refused.code, "1 registers" in refused.message) == ("too_many", True)
+    assert (refused.code, "1 registers" in format_reason(refused)) == ("too_many", True)
     assert isinstance(service.put(token.token, data=b"again"), Register), "those there may be written"  # type: ignore[union-attr]

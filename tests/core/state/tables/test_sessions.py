@@ -26,6 +26,7 @@ from lessor.core.wire.commands import (
     Renew,
     derive_proof,
 )
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.results import (
     ClaimPhase,
     Failed,
@@ -63,7 +64,7 @@ class Service(StateDriver):
 
 def error_code(response: Any) -> str:
     assert isinstance(response, Failed)
-    assert response.message
+    assert format_reason(response)
     return response.code
 
 
@@ -184,9 +185,8 @@ def test_any_session_can_renew_or_release_a_lease_with_its_token() -> None:  # t
     token = service.claim(service.anna, "x", ttl_ms=1_000).token
     assert service.renew(ben, token, 1_500) == Renewed(1_500)
     assert service.release(ben, token) == Released()
-    assert [status.phase for status in service.pop_notices(service.anna)] == [ClaimPhase.GONE], (
-        "and the holder is notified"
-    )
+    phases = [status.phase for status in service.pop_notices(service.anna)]
+    assert phases == [ClaimPhase.HELD, ClaimPhase.GONE], "the holder is notified of both"
 
 
 def test_an_operator_ends_a_session_by_its_number_once() -> None:

@@ -1,12 +1,15 @@
 """Tombstones: an ended lease stays readable with its reason, and its names stay closed for the lock delay."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
+from lessor.core.wire import causes
 from lessor.core.wire.commands import FOREVER, Break, Claim, CreateNamespace, NamespaceConfig
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, Denied, Failed, Tombstone
 
@@ -40,7 +43,9 @@ def test_an_expired_lease_is_readable_until_its_name_is_granted_again() -> None:
     service = Service()
     service.claim(service.anna, "x", ttl_ms=1000)
     service.advance(1000)
-    expected = Tombstone(1, "holder of x", 1, since_ms=0, ended_at_ms=1000, closed_until_ms=0, reason="expired")
+    expected = Tombstone(
+        1, "holder of x", 1, since_ms=0, ended_at_ms=1000, closed_until_ms=0, reason="", cause=causes.EXPIRED
+    )
     assert service.tombstone("x") == expected
     service.claim(service.ben, "y")
     assert service.tombstone("x") == expected
@@ -93,7 +98,7 @@ def test_a_maximum_hold_ends_a_lease_however_often_it_is_renewed() -> None:
         assert service.renew(service.anna, held.token).expires_at_ms == expected  # type: ignore[union-attr]
     service.advance(200)
     [notices] = service.pop_notices(service.anna)
-    assert (notices.phase, notices.reason) == (ClaimPhase.GONE, "it was held for as long as it may be")
+    assert (notices.phase, format_reason(notices)) == (ClaimPhase.GONE, "it was held for as long as it may be")
 
 
 @pytest.mark.parametrize("end", ["expired", "broken", "its session expired"])
@@ -107,10 +112,11 @@ def test_after_an_expiry_or_break_the_name_is_closed_for_the_lock_delay(end: str
         service.execute(service.ben, Break(1, "broken"))
     result = service.tombstone("x", "slow")
     assert result is not None
-    assert (result.reason, result.closed_until_ms) == (end, 1500)
+    assert (format_reason(result), result.closed_until_ms) == (end, 1500)
     denied = service.claim_with_delay(service.anna, X, wait_ms=0)
-    assert denied == Denied("", 0, 1500, denied.reason), "closed although nobody holds it"
-    assert denied.reason == f"'x' in namespace 'slow' stays closed for a while: a lease of 'h' ended there, {end}"
+    assert denied == replace(denied, holder="", token=0, expires_at_ms=1500), "closed although nobody holds it"
+    expected = f"'x' in namespace 'slow' stays closed for a while: a lease of 'h' ended there, {end}"
+    assert format_reason(denied) == expected
     service.advance(499)
     assert service.pop_notices(service.ben) == []
     service.advance(1)
@@ -124,7 +130,7 @@ def test_a_claim_on_a_closed_name_is_denied_without_a_holder() -> None:
     service.advance(1000)
     denied = service.claim_with_delay(service.ben, X, wait_ms=0)
     assert (denied.holder, denied.token) == ("", 0)
-    assert "'x' in namespace 'slow' stays closed" in denied.reason
+    assert "'x' in namespace 'slow' stays closed" in format_reason(denied)
 
 
 def test_a_denial_because_of_a_claim_below_the_path_says_so() -> None:
@@ -133,7 +139,7 @@ def test_a_denial_because_of_a_claim_below_the_path_says_so() -> None:
     for path, named in ((("x",), "something below 'x' in namespace 'slow'"), ((), "below the whole namespace 'slow'")):
         denied = service.claim_with_delay(service.ben, Resource(("y",)), Resource(path), wait_ms=0)
         assert (denied.holder, denied.token, denied.expires_at_ms) == ("", 0, 0)
-        assert named in denied.reason
+        assert named in format_reason(denied)
 
 
 def test_a_release_opens_the_name_at_once() -> None:

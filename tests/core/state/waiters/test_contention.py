@@ -9,9 +9,7 @@ from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Right
-from lessor.core.wire.codec import to_list
 from lessor.core.wire.commands import FOREVER, Adopt, Amend, Claim, CreateSemaphore, Ping
-from lessor.core.wire.compat import downgrade_for_client
 from lessor.core.wire.requests import Notice
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import GONE, HELD, WAITING, ClaimStatus
@@ -166,15 +164,13 @@ def test_a_key_cannot_poll_a_lease_that_it_may_not_see() -> None:
     assert pong.claims == (ClaimStatus(hidden.claim, GONE, 0, 0, 0), ClaimStatus(visible.claim, GONE, 0, 0, 1))
 
 
-@pytest.mark.parametrize("announced", [None, 2, 4, versions.LATEST])
-def test_the_notice_adds_one_bit_to_the_format_of_the_first_release(announced: int | None) -> None:
+def test_the_notice_differs_from_the_grant_by_one_bit() -> None:
     service = Service()
     lease = service.request(service.anna, write("a"))
     service.request(service.ben, write(), write("secret"))
     (notice,) = service.notices
     assert notice == Notice(service.anna, 0, replace(lease, waiters_ahead=1))
-    status = downgrade_for_client(notice, announced).status
-    assert (status.contended, len(to_list(status))) == (True, len(to_list(lease)))
+    assert notice.status.contended
 
 
 def test_nothing_is_reported_before_the_cluster_is_upgraded() -> None:

@@ -10,9 +10,7 @@ from lessor.core.errors import BadRequest
 from lessor.core.wire import causes, versions
 from lessor.core.wire import commands as c
 from lessor.core.wire.access import Allow, Grant, Right
-from lessor.core.wire.compat import downgrade_for_client
 from lessor.core.wire.inspection import ListBlockers
-from lessor.core.wire.requests import Notice, Response
 from lessor.core.wire.results import CANNOT_GROW, COUNT_TOO_LARGE, WAITING, NotHeld, PermitInfo, Throttled
 from lessor.core.wire.validation import check_operation
 
@@ -170,13 +168,6 @@ def test_a_waiter_takes_the_room_of_all_its_permits_in_a_quota(service):
 def test_an_invalid_request_is_rejected(operation):
     with pytest.raises(BadRequest):
         check_operation(operation)
-
-
-def test_an_older_client_is_not_sent_the_details_of_its_permit(service):
-    status = service.run(SHARED)
-    assert status.permits == (PermitInfo(status.token, 1, 1_000),)
-    assert downgrade_for_client(Response(1, 1, status), versions.MARKS).result.permits == ()
-    assert downgrade_for_client(Notice(1, 1, status), versions.MARKS).status.permits == ()
 
 
 def test_a_key_that_may_not_see_a_limit_is_not_told_its_usage(service):

@@ -14,9 +14,7 @@ from lessor.core.wire import commands as c
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Revoke, Right
 from lessor.core.wire.codec import decode, dumps, encode, to_list
-from lessor.core.wire.compat import downgrade_for_client
 from lessor.core.wire.inspection import ListBlockers, Search
-from lessor.core.wire.requests import Response
 from lessor.core.wire.resources import COUNT, OBSERVE, READ, Resource
 from lessor.core.wire.results import NOT_ALLOWED, WAITING, DeadlockDetected, Denied, Throttled
 from lessor.core.wire.validation import check_operation
@@ -299,7 +297,6 @@ def test_a_crashed_holder_is_told_from_a_detached_lease_until_it_renews(service)
     assert describe() == [(False, 700), (False, 0)]
     service.advance(10_000)
     assert describe() == [(True, 700), (False, 0)]
-    assert not downgrade_for_client(Response(1, 0, service.describe("a")), versions.MARKS).result.claims[0].orphaned
     service.run(c.RenewMany((crashed.token,), HOUR_MS, gone, 0))
     assert describe() == [(True, 0), (False, 0)]
 

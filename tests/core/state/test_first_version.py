@@ -1,15 +1,15 @@
-"""Compatibility with first-release clients: no unknown fields, and causes rendered as the texts they expect."""
+"""State version 1 stores its replies without later fields, and with causes as the texts of the first release."""
 
+from dataclasses import fields, is_dataclass
 from random import Random
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 
-from lessor.core.wire import causes, reasons, versions
+from lessor.core.state.first_version import downgrade_to_v1
+from lessor.core.wire import causes, reasons
 from lessor.core.wire.codec import to_list
-from lessor.core.wire.compat import downgrade_for_client, downgrade_to_v1
 from lessor.core.wire.events import Event
-from lessor.core.wire.requests import Notice, Response, StatusResponse
 from lessor.core.wire.results import (
     FAILURE_MESSAGES,
     ClaimPhase,
@@ -17,39 +17,42 @@ from lessor.core.wire.results import (
     Declined,
     Denied,
     Details,
-    EventPage,
     Failed,
     Result,
     Tombstone,
 )
 
-from ...support.tiers import mostly_slow
 from ...support.wire_values import random_instance
-from ..support.first_release import check_first_release_fields
+
+FIELDS = {
+    43: 4, 60: 5, 61: 1, 62: 8, 63: 2, 64: 4, 65: 1, 66: 1, 67: 0, 68: 0, 69: 2, 70: 14, 71: 5, 90: 13,
+    131: 7, 132: 7, 133: 1, 134: 1, 135: 4, 136: 2, 137: 3, 138: 1, 139: 1, 140: 6, 141: 8, 142: 7, 143: 4, 144: 5,
+    145: 2, 146: 3, 147: 1, 148: 3, 151: 5,
+}  # fmt: skip
+"""The number of fields in the first release, by code, for results, events and everything inside them."""
+
+
+def check_fields(message: Any) -> None:
+    code, *items = to_list(message)
+    assert len(items) <= FIELDS[code], message
+    for field in fields(message):
+        value = getattr(message, field.name)
+        for part in value if isinstance(value, tuple) else (value,):
+            if is_dataclass(part) and to_list(part)[0] in FIELDS:
+                check_fields(part)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", mostly_slow([Response, Notice, EventPage, Event]))
-def test_no_message_has_a_field_that_the_first_release_does_not_know(kind: type) -> None:
-    rng = Random(1)
-    for _ in range(3_000):
-        message = random_instance(rng, kind)
-        old = downgrade_for_client(message, None)
-        check_first_release_fields(old)
-        assert downgrade_to_v1(old) == old
-
-
-def test_the_status_has_only_the_fields_of_the_first_release() -> None:
-    rng = Random(1)
-    for _ in range(300):
-        assert len(to_list(downgrade_to_v1(random_instance(rng, StatusResponse)))) - 1 == 21
-
-
-@pytest.mark.slow
-def test_the_random_messages_cover_every_response() -> None:
-    rng = Random(1)
-    met = {type(random_instance(rng, Response).result) for _ in range(3_000)}
-    assert met == set(Result.__args__)  # type: ignore[attr-defined]
+def test_no_result_has_a_field_that_the_first_release_does_not_know() -> None:
+    rng, met = Random(1), set()
+    for kind in (*get_args(Result), Event):
+        for _ in range(100):
+            old = downgrade_to_v1(random_instance(rng, kind))
+            if (code := to_list(old)[0]) in FIELDS:
+                check_fields(old)
+                assert downgrade_to_v1(old) == old
+                met.add(code)
+    assert len(met) > 20
 
 
 TOMBSTONE = Tombstone(1, "ann's", 5, 1, 2, 3, "", causes.SESSION_EXPIRED)
@@ -104,9 +107,3 @@ def test_unknown_details_from_a_newer_service_are_shown_by_their_code() -> None:
     assert reasons.format_reason(Failed("new", "", (Details("news"),))) == "news"
     assert reasons.format_reason(Failed("too_many", "", (Details("claims"),))) == "claims"
     assert reasons.format_reason(Failed("new", "")) == "new"
-
-
-@pytest.mark.parametrize("version", [None, *range(versions.FIRST, versions.LATEST + 1)])
-def test_only_a_client_that_can_decode_it_gets_the_start_of_a_restored_cluster(version: int | None) -> None:
-    page = downgrade_for_client(Response(1, 2, EventPage((), 90, 80, 80)), version).result
-    assert to_list(page)[2:] == ([90, 80, 80] if (version or 0) >= versions.START_REVISION else [90, 80])
