@@ -90,13 +90,13 @@ def test_macos_keeps_the_path_of_a_deleted_directory_reserved(directory, endpoin
     with pytest.raises(lessor.Unavailable, match=f"deleted or replaced.*delete {re.escape(str(reservation))}"):
         take(endpoint)
     reservation.unlink()
-    assert take(endpoint) == 1
+    assert take(endpoint)
 
 
 @pytest.mark.slow
 def test_macos_warns_if_it_cannot_reserve_the_path(directory, endpoint, macos):
     macos.touch()
-    assert take(endpoint) == 1
+    assert take(endpoint)
     assert "set XDG_STATE_HOME" in directory.log_file.read_text()
 
 
@@ -105,14 +105,14 @@ def test_macos_warns_if_it_cannot_reserve_the_path(directory, endpoint, macos):
 def test_a_directory_that_is_deleted_without_leases_can_be_used_again(directory, endpoint, platform, request):
     if platform == "macos":
         request.getfixturevalue("macos")
-    take(endpoint)
+    token = take(endpoint)
     shutil.rmtree(directory.path)
 
     def attempt():
         with suppress(lessor.Unavailable):
             return take(endpoint)
 
-    assert until(attempt, "the old node has exited") == 1
+    assert until(attempt, "the old node has exited") > token, "fences must accept the new holder (P5)"
 
 
 @pytest.mark.slow
@@ -136,7 +136,7 @@ def test_unusable_directories_are_refused(directory, endpoint):
 
 @pytest.mark.slow
 def test_a_node_that_is_alive_but_unreachable_gives_an_error_and_no_second_node(directory, endpoint):
-    take(endpoint)
+    token = take(endpoint)
     pid = directory.read_record().pid
     os.kill(pid, signal.SIGSTOP)  # so that it cannot make the socket again
     try:
@@ -149,7 +149,7 @@ def test_a_node_that_is_alive_but_unreachable_gives_an_error_and_no_second_node(
     finally:
         os.kill(pid, signal.SIGCONT)
     until((directory.sockets / "gateway").exists, "the node makes its socket again")
-    assert take(endpoint) == 2
+    assert take(endpoint) == token + 1
 
 
 @pytest.mark.slow

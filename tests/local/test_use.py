@@ -64,7 +64,8 @@ for _ in range(20):
     os.close(write_end)
     assert select.select([read_end], [], [], 30)[0]
     os.close(read_end)
-    assert sorted(map(int, tokens.split())) == list(range(1, 21))
+    first, *others = sorted(map(int, tokens.split()))
+    assert others == list(range(first + 1, first + 20))
     assert directory.is_serving()
     assert directory.log_file.read_text().count("listens at") == 1
 
@@ -99,7 +100,7 @@ def test_the_event_loop_runs_while_the_node_starts(endpoint, monkeypatch):
             return (await task).token
 
     monkeypatch.setattr(local_node, "_start", slow_start)
-    assert asyncio.run(use()) == 1
+    assert asyncio.run(use()) > 0
 
 
 @pytest.mark.slow
@@ -154,7 +155,8 @@ def test_the_node_imports_nothing_of_the_application(directory, endpoint, tmp_pa
 def test_a_relative_path_is_resolved_once_and_gevent_can_start_the_node(directory):
     pytest.importorskip("gevent")
     program = f"from gevent import monkey; monkey.patch_all()\n{TAKE}import os; os.chdir('my locks')\n{TAKE}"
-    assert run(program, "local:my locks", cwd=directory.path.parent).split() == ["1", "2"]
+    first, second = map(int, run(program, "local:my locks", cwd=directory.path.parent).split())
+    assert second == first + 1
 
 
 @pytest.mark.slow
@@ -179,7 +181,7 @@ def test_uwsgi_can_start_the_node(directory, endpoint, tmp_path):
     command = ["uwsgi", "--plugin", "python3", "--enable-threads", "--pyrun", tmp_path / "take.py"]
     command += ["--pythonpath", sysconfig.get_path("purelib"), "--pythonpath", Path(lessor.__file__).parents[1]]
     subprocess.check_call(command, cwd=tmp_path, env=os.environ | {"LESSOR_ENDPOINTS": endpoint}, timeout=90)
-    assert (tmp_path / "token").read_text() == "1"
+    assert int((tmp_path / "token").read_text()) > 0
 
 
 @pytest.mark.deep

@@ -25,7 +25,7 @@ try:
 except lessor.KeyRefused as error:
     print(error)
 else:
-    print(lease.token, flush=True)
+    print(lease._record.claim, flush=True)  # unlike tokens, these numbers show that the state is the same
     os._exit(0)  # so that only the node's view of this death frees the lock
 """
 

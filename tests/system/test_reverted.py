@@ -1,4 +1,4 @@
-"""A service that is reverted to a snapshot repeats its tokens, until it is backed up and restored (P5)."""
+"""A server that is reverted to a snapshot skips its forgotten tokens. Others repeat them until a restore (P5)."""
 
 import shutil
 from contextlib import ExitStack, contextmanager
@@ -19,6 +19,7 @@ from ..support.waiting import until
 pytestmark = pytest.mark.slow
 
 AHEAD_OF_THE_CLOCK = 10**16
+FROM_THE_CLOCK = range(limits.RESTORE_COUNTER_GAP, AHEAD_OF_THE_CLOCK)
 
 
 class Service:
@@ -56,8 +57,8 @@ def succeed(capfd, *arguments):
 @pytest.mark.parametrize(
     ("size", "tokens_above", "first_tokens"),
     [
-        pytest.param(1, 0, range(limits.RESTORE_COUNTER_GAP, AHEAD_OF_THE_CLOCK), id="a server, from the clock"),
-        pytest.param(3, 0, range(100), id="a cluster, from one"),
+        pytest.param(1, 0, FROM_THE_CLOCK, id="a server, from the clock"),
+        pytest.param(3, 0, FROM_THE_CLOCK, id="a cluster, from the clock"),
         pytest.param(1, AHEAD_OF_THE_CLOCK, range(AHEAD_OF_THE_CLOCK, 2**63), id="a server, ahead of the clock"),
     ],
 )
@@ -77,10 +78,14 @@ def test_a_backup_and_a_restore_cure_a_revert(size, tokens_above, first_tokens, 
     shutil.rmtree("disks")
     shutil.copytree("snapshot", "disks")
     with service.running():
-        repeated = lock_once(service.endpoints)
-    assert repeated in forgotten
-    with pytest.raises(StaleToken):
-        gate.admit("job", repeated)
+        first = lock_once(service.endpoints)
+    if service.is_single and not tokens_above:
+        assert first > max(forgotten)
+        forgotten.append(first)
+    else:
+        assert first in forgotten
+        with pytest.raises(StaleToken):
+            gate.admit("job", first)
 
     run("backup", "reverted.lessor", "--from-data", "disks/1")
     restore = "restore", "reverted.lessor", "--longest-lease", "1h"

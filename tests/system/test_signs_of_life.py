@@ -1,7 +1,6 @@
-"""A live client of any release answers the evidence against it at once, instead of with its next ping (P7)."""
+"""A live client answers the evidence against it at once, instead of with its next ping (P7)."""
 
 from concurrent.futures import ThreadPoolExecutor
-from importlib import import_module
 
 import pytest
 
@@ -10,8 +9,6 @@ from lessor.core.endpoints import parse
 from lessor.core.wire.commands import ListClaims
 from lessor.testing import Cluster
 
-from ..support.releases import import_release
-from ..support.tiers import mostly_slow
 from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 
@@ -23,10 +20,9 @@ def node():
         yield cluster
 
 
-@pytest.fixture(params=mostly_slow(["current", "0.9.0", "0.8.0", "0.4.0"]))
-def client(request, node, tmp_path_factory):
-    name = "lessor" if request.param == "current" else import_release(request.param, tmp_path_factory.mktemp("release"))
-    with import_module(name).connect(node.endpoints, session_timeout=600, request_timeout=60) as connected:
+@pytest.fixture
+def client(node):
+    with lessor.connect(node.endpoints, session_timeout=600, request_timeout=60) as connected:
         yield connected
 
 

@@ -1,6 +1,7 @@
 """Local directories: the first lock, contending processes and a killed node."""
 
 import os
+import re
 import shutil
 import signal
 import sys
@@ -41,7 +42,7 @@ def test_the_first_example_of_the_readme_runs_as_pasted(directory, monkeypatch):
     monkeypatch.setenv("LESSOR_ENDPOINTS", f"local:{Path.cwd() / 'locks'}")
     blocks = [block.text for block in manual.PAGES["README.md"].examples if block.language == "python"]
     done = run(sys.executable, "-i", text="\n".join([*blocks, ""]))
-    assert "fencing token: 2" in done.stdout, done.stderr
+    assert re.search(r"fencing token: \d+002\b", done.stdout), done.stderr
     assert "start a five-second step by" in done.stdout
     assert "Traceback" not in done.stderr
     assert directory.is_serving(), "the node outlives its starter, and keeps none of its pipes"
