@@ -1,8 +1,7 @@
-"""Records the examples of a release's manual, so that they can be run later without the Git history.
+"""Records the examples of the last release's manual, so that they can be run later without the Git history.
 
-A record is written in Markdown. Each page is a heading, followed by its Python examples. An `output` block holds what
-the example before it prints. Records before 0.8.0 have a `text` block with a part of that instead. The `sh` block at
-the end holds the command lines of all pages.
+The record is written in Markdown. Each page is a heading, followed by its Python examples. An `output` block holds what
+the example before it prints. The `sh` block at the end holds the command lines of all pages.
 """
 
 from collections.abc import Iterator
@@ -16,14 +15,24 @@ from ..support.project import name_of
 FOLDER = Path(__file__).with_name("examples")
 
 
-def read_records() -> dict[str, manual.Page]:
-    """Return the record of each release, by its version, oldest first."""
-    paths = sorted(FOLDER.glob("*.txt"), key=lambda path: [int(part) for part in path.stem.split(".")])
-    return {path.stem: manual.read_page(name_of(path)) for path in paths}
+def find_record() -> Path:
+    """Return the only file in the folder. It is named after its release."""
+    (path,) = FOLDER.glob("*.txt")
+    return path
+
+
+def read_record() -> tuple[manual.Example, ...]:
+    return manual.read_page(name_of(find_record())).examples
+
+
+def read_command_lines() -> list[str]:
+    (block,) = [block for block in read_record() if block.language == "sh"]
+    return block.text.splitlines()
 
 
 def write_record(version: str) -> None:
-    """Record today's manual."""
+    """Replace the record with today's manual."""
+    find_record().unlink()
     (FOLDER / f"{version}.txt").write_text("\n".join(_list_parts()), encoding="utf-8")
 
 

@@ -31,6 +31,12 @@ def read_record() -> set[str]:
     return set(RECORD.read_text(encoding="utf-8").splitlines())
 
 
+def write_record() -> None:
+    """Replace the record with today's names."""
+    lines = {*list_python_names(), *list_cli_names(), *list_service_names()}
+    RECORD.write_text("".join(f"{line}\n" for line in sorted(lines)), encoding="utf-8")
+
+
 def list_python_names() -> Iterator[str]:
     """Yield the exported names, the public members of exported classes, and the parameters of both."""
     for module in [lessor, *[importlib.import_module(f"lessor.{name}") for name in MODULES]]:

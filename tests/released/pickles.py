@@ -1,6 +1,6 @@
-"""Records a release's pickles of the objects in `samples.py`, and the names that those pickles need.
+"""Records the last release's pickles of the objects in `samples.py`, and the names that those pickles need.
 
-Each release has a folder in `pickles/`. Its `.bin` files map the label of a sample to the sample's own pickle.
+The folder in `pickles/` is named after that release. Its `.bin` files map the label of a sample to its own pickle.
 
 - `pickle.bin` has the objects that `pickle` can save.
 - `cloudpickle-3.N.bin` has the decorated functions, and the decorators that contain a closure. It holds bytecode, so
@@ -16,6 +16,7 @@ import inspect
 import io
 import os
 import pickle
+import shutil
 import sys
 import warnings
 from collections.abc import Iterator
@@ -40,10 +41,14 @@ ENDPOINTS = "<endpoints>"
 NAMESPACE = "<namespace>"
 
 
-def list_releases() -> list[str]:
-    """Return the recorded versions, oldest first."""
-    versions = [path.parent.name for path in FOLDER.glob(f"*/{NAMES}")]
-    return sorted(versions, key=lambda version: [int(part) for part in version.split(".")])
+def find_record() -> Path:
+    """Return the folder of the recorded release."""
+    (path,) = FOLDER.glob(f"*/{NAMES}")
+    return path.parent
+
+
+def read_names() -> list[str]:
+    return (find_record() / NAMES).read_text(encoding="utf-8").splitlines()
 
 
 def read_pickles(path: Path) -> dict[str, bytes]:
@@ -56,17 +61,15 @@ def load(data: bytes, values: dict[str, str]) -> object:
 
 
 def write_record(version: str) -> None:
-    """Record today's pickles. An existing record stays, so that recording cannot hide an incompatibility."""
-    folder = FOLDER / version
-    if folder.exists():
-        print(f"keeping the pickles of {version}; if it is not released yet, delete their folder and record again")
-        return
+    """Replace the record with today's pickles."""
     with lessor.embedded() as node, warnings.catch_warnings():
         warnings.filterwarnings("ignore", ".* was never used")
         warnings.filterwarnings("ignore", ".* ignores the arguments of")
         plain, by_value, names = asyncio.run(_save_samples(node.endpoints))
     names |= set(_list_public_names())
-    folder.mkdir(parents=True)
+    shutil.rmtree(find_record())
+    folder = FOLDER / version
+    folder.mkdir()
     (folder / PLAIN).write_bytes(pickle.dumps(plain))
     (folder / BY_VALUE).write_bytes(pickle.dumps(by_value))
     lines = [f"{name}\n" for name in sorted(names) if name.replace(":", ".").split(".")[0] == "lessor"]

@@ -1,8 +1,8 @@
-"""Every name of every release still exists."""
+"""Every name of the last release still exists."""
 
 import pytest
 
-from . import names
+from . import breaks, names
 
 
 @pytest.mark.parametrize(
@@ -17,4 +17,6 @@ from . import names
 def test_no_released_name_is_gone(kinds, list_names):
     released = {line for line in names.read_record() if line.startswith(kinds)}
     assert released
-    assert sorted(released - set(list_names())) == [], "released programs use these, so restore them"
+    gone, listed = released - set(list_names()), set(filter(breaks.is_listed, released))
+    assert sorted(gone - listed) == [], "programs use these, so restore them, or list them in breaks.toml"
+    assert sorted(listed - gone) == [], "these still exist, so breaks.toml must not match them"

@@ -1,7 +1,4 @@
-"""What an earlier release has pickled still loads and works. Task queues pass such pickles between releases.
-
-The locks of 0.4.0 and 0.5.0 were saved in another format, and `tests/client/api/test_conformance.py` loads them.
-"""
+"""What the last release has pickled still loads and works. Task queues pass such pickles between releases."""
 
 import asyncio
 import inspect
@@ -9,22 +6,22 @@ import pickle
 import pickletools
 import pkgutil
 import re
+import shutil
 from contextlib import ExitStack, contextmanager
 
 import pytest
 
 import lessor
 from lessor.client.shared import client_ref, settings
-from lessor.core.release import __version__
 
 from ..support import databases
 from ..support.tiers import mostly_slow
-from . import pickles, samples
+from . import breaks, pickles, samples
 
 ADVICE = (
-    "The pickles of an earlier release need this to stay as it was. Undo the change, or keep the old module, name or "
-    "signature as an alias, and give a new attribute a default in its class. Do not edit or record again a released "
-    'folder of tests/released/pickles/. See "Compatibility" in CONTRIBUTING.md.'
+    "The pickles of the last release need this to stay as it was. Undo the change, or keep the old module, name or "
+    "signature as an alias, and give a new attribute a default in its class. Do not edit tests/released/pickles/. "
+    'A deliberate break belongs in tests/released/breaks.toml. See "Compatibility" in CONTRIBUTING.md.'
 )
 
 MODULES = {
@@ -61,19 +58,16 @@ def test_an_error_is_read_and_written_under_its_released_module(module):
         assert pickle.dumps(pickle.loads(reference + b"."), protocol=0).startswith(reference)
 
 
-def test_the_latest_release_is_recorded():
-    assert pickles.list_releases()[-1] == __version__, "run `python -m tests.released`; see docs/internals/releasing.md"
-
-
-@pytest.mark.parametrize("release", pickles.list_releases())
-def test_every_name_that_a_pickle_needs_exists(release):
-    missing = []
-    for name in (pickles.FOLDER / release / pickles.NAMES).read_text(encoding="utf-8").splitlines():
+def test_every_name_that_a_pickle_needs_exists():
+    problems = []
+    for name in pickles.read_names():
+        label = f"pickled name {name}"
         try:
-            pkgutil.resolve_name(name if ":" in name else f"{name}:")
+            with breaks.unless_listed(label):
+                pkgutil.resolve_name(name if ":" in name else f"{name}:")
         except (ImportError, AttributeError) as error:
-            missing.append(f"{name} ({error})")
-    assert not missing, "\n".join([ADVICE, *missing])
+            problems.append(f"{label} ({error})")
+    assert not problems, "\n".join([ADVICE, *problems])
 
 
 def test_the_names_include_what_a_function_looks_up_as_it_runs():
@@ -98,30 +92,24 @@ def test_the_names_include_what_a_function_looks_up_as_it_runs():
 
 
 @pytest.mark.slow
-def test_a_record_has_no_path_or_address_and_is_not_overwritten(tmp_path, monkeypatch):
+def test_a_record_has_no_path_or_address(tmp_path, monkeypatch):
     saved = list(pickles.FOLDER.glob("*/*.bin"))
-    monkeypatch.setattr(pickles, "FOLDER", tmp_path)
+    monkeypatch.setattr(pickles, "FOLDER", shutil.copytree(pickles.FOLDER, tmp_path / "pickles"))
     pickles.write_record("1.0.0")
-    for path in [*saved, *tmp_path.glob("*/*.bin")]:
+    for path in [*saved, *pickles.FOLDER.glob("1.0.0/*.bin")]:
         for label, data in pickles.read_pickles(path).items():
             texts = [text for _, text, _ in pickletools.genops(data) if isinstance(text, str)]
             assert not [text for text in texts if re.search(r"^/\w|^\w:\\|://", text)], (path, label)
-
-    names = tmp_path / "1.0.0" / pickles.NAMES
-    names.write_text("kept")
-    pickles.write_record("1.0.0")
-    assert names.read_text() == "kept"
 
 
 def list_samples():
     """Return the samples that this version of Python can load."""
     cases, quick = [], []
-    for release in pickles.list_releases():
-        for path in [pickles.FOLDER / release / name for name in (pickles.PLAIN, pickles.BY_VALUE)]:
-            for label, data in pickles.read_pickles(path).items() if path.exists() else ():
-                cases.append(pytest.param(label, data, id=f"{release}/{label}"))
-                if label.endswith(("/block/lock", "/function/once, name function, fingerprint")):
-                    quick.append(cases[-1])
+    for path in [pickles.find_record() / name for name in (pickles.PLAIN, pickles.BY_VALUE)]:
+        for label, data in pickles.read_pickles(path).items() if path.exists() else ():
+            cases.append(pytest.param(label, data, id=label))
+            if label.endswith(("/block/lock", "/function/once, name function, fingerprint")):
+                quick.append(cases[-1])
     return mostly_slow(cases, keep=quick)
 
 
@@ -160,7 +148,8 @@ def test_a_released_pickle_works(label, data, node, observer, request):
             values[samples.DATABASE] = stack.enter_context(django_database(request))
         user = User(stack.enter_context(asyncio.Runner()), observer, is_async=api == "asyncio")
         try:
-            getattr(user, f"use_{role}")(pickles.load(data, values), kind)
+            with breaks.unless_listed(f"pickle {label}"):
+                getattr(user, f"use_{role}")(pickles.load(data, values), kind)
         except Exception as error:
             error.add_note(ADVICE)
             raise

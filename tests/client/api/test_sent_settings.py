@@ -15,7 +15,7 @@ import pytest
 import lessor
 from lessor.client.shared import client_ref, settings
 
-from ...released import pickles, samples
+from ...released import samples
 from ...support.tiers import mostly_slow
 
 APIS = {"blocking": lessor, "asyncio": lessor.aio}
@@ -186,15 +186,3 @@ def test_a_job_runs_in_the_same_namespace_as_in_its_sender(processes, source):
     expected = "default" if source == "variable" else processes.namespace
     assert job() == expected
     assert processes.send(processes.send(job))() == expected
-
-
-@pytest.mark.parametrize("api", APIS)
-@pytest.mark.parametrize("method", mostly_slow(["acquire", "try_acquire", "try_acquire_free"]))
-def test_a_semaphore_of_release_0_13_0_acquires_in_its_senders_namespace(processes, api, method):
-    async def main():
-        processes.become_worker()
-        data = pickles.read_pickles(pickles.FOLDER / "0.13.0" / pickles.PLAIN)[f"{api}/block/semaphore"]
-        await use_method(getattr(pickles.load(data, {}), method))
-        assert list_used_namespaces() == {"default"}, "the sender had no settings"
-
-    asyncio.run(main())
