@@ -2,7 +2,7 @@
 
     python -m bench.upgrade [--from COMMIT] [--workers 4] [--rounds 1]
 
-Three nodes run the code of another commit, by default the first release, extracted with `git archive`. Each in turn is
+Three nodes run the code of another commit, by default the last release, extracted with `git archive`. Each in turn is
 stopped gracefully and restarted on the same directory with the current code. Meanwhile workers acquire and release
 leases, other leases are held throughout, and a rival tries to take them. The program fails if a confirmed lease is lost
 or ends early. --rounds adds that many further rolling restarts with the current code.
@@ -25,8 +25,8 @@ import lessor
 from lessor.core.wire import versions
 from lessor.testing.local_cluster import LocalCluster
 
-FIRST_RELEASE = "bebcaa4"
-"""The last commit of release 0.1.0."""
+LAST_RELEASE = "49b068bf"
+"""The commit of release 0.14.0."""
 
 HELD_LEASES = 20
 """The number of leases of each kind that are held throughout."""
@@ -132,7 +132,7 @@ def upgrade(cluster: LocalCluster, load: Load) -> Iterator[tuple[int, bool, floa
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--from", dest="commit", default=FIRST_RELEASE)
+    parser.add_argument("--from", dest="commit", default=LAST_RELEASE)
     parser.add_argument("--workers", type=int, default=4)
     parser.add_argument("--rounds", type=int, default=0)
     options = parser.parse_args()

@@ -1,4 +1,4 @@
-"""A cluster of the first release is upgraded under load, one node after another, and loses no lease."""
+"""A cluster of the last release is upgraded under load, one node after another, and loses no lease."""
 
 import subprocess
 from pathlib import Path
@@ -10,6 +10,7 @@ from lessor.core.wire import versions
 from lessor.testing.local_cluster import LocalCluster
 
 from ..support.project import ROOT
+from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .conftest import Program
 
@@ -19,18 +20,18 @@ pytestmark = pytest.mark.deep
 @pytest.mark.timeout(900)
 def test_no_lease_is_lost_or_ends_early_while_each_node_is_upgraded(program: Program, tmp_path: Path) -> None:
     upgrade = program("upgrade")
-    lookup = ["git", "cat-file", "-e", f"{upgrade.FIRST_RELEASE}^{{commit}}"]
+    lookup = ["git", "cat-file", "-e", f"{upgrade.LAST_RELEASE}^{{commit}}"]
     if subprocess.run(lookup, cwd=ROOT, capture_output=True, check=False).returncode:
-        pytest.skip("this checkout does not contain the first release")
-    old = upgrade.unpack(upgrade.FIRST_RELEASE, tmp_path / "old")
+        pytest.skip("this checkout does not contain the last release")
+    old = upgrade.unpack(upgrade.LAST_RELEASE, tmp_path / "old")
     with LocalCluster(3, tmp_path) as cluster:
         cluster.start(env=old)
-        cluster.wait_for_leader()
+        wait_for_upgrade(cluster.endpoint_of.values(), version=versions.BASELINE)
         load = upgrade.Load(cluster.endpoints, ttl=60, session_timeout=120)  # longer than a machine stalls
         with load.running(workers=2):
             for node, _, _ in upgrade.upgrade(cluster, load):
                 if node != cluster.nodes[-1]:
-                    assert set(upgrade.state_versions(cluster)) <= {versions.FIRST}, "a node of the old release is left"
+                    assert set(upgrade.state_versions(cluster)) == {versions.BASELINE}, "an old node is left"
             cluster.wait_until(lambda: set(upgrade.state_versions(cluster)) == {versions.LATEST}, "the newest version")
             granted = len(load.granted_at)
             cluster.wait_until(lambda: len(load.granted_at) > granted, "another grant")

@@ -1,20 +1,25 @@
-"""Release 0.5.0 and this one side by side."""
+"""Local directories that an earlier release has created."""
 
-import os
 import pickle
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
 import lessor
 
 from ..support.progress import without_progress
-from ..support.releases import import_release
+from ..support.releases import LAST_RELEASE, install_release, run_python
 from ..support.waiting import until
 
-pytestmark = pytest.mark.deep
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def run_release(endpoint, tmp_path):
+    def run(release, program):
+        environment = install_release(release, tmp_path / release) | {"LESSOR_ENDPOINTS": endpoint}
+        return run_python(environment, "-c", f"import lessor; client = lessor.connect(request_timeout=60); {program}")
+
+    return run
 
 
 @pytest.mark.parametrize(("package", "api"), [("sync", lessor), ("aio", lessor.aio)])
@@ -25,21 +30,28 @@ def test_lock_functions_keep_their_names_in_pickles(package, api):
         )
 
 
-def test_a_client_keeps_its_lease_from_the_old_node_to_the_new_one(directory, endpoint, tmp_path):
-    source = Path(sys.modules[import_release("0.5.0", tmp_path)].__file__).parents[1]
+KEEP = "print(client.acquire('kept', ttl=3600, detached=True).token)"
 
-    def run_old(program):
-        environment = os.environ | {"PYTHONPATH": str(source), "LESSOR_ENDPOINTS": endpoint}
-        command = [sys.executable, "-c", f"import lessor; client = lessor.connect(request_timeout=60); {program}"]
-        return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=90, check=False)
 
-    assert not without_progress(run_old("client.acquire('kept', ttl=3600, detached=True)").stderr)
-    assert directory.format_file.read_text() == "1\n"
+def test_a_client_keeps_its_lease_from_the_old_node_to_the_new_one(directory, endpoint, run_release):
+    assert not without_progress(run_release(LAST_RELEASE, KEEP).stderr)
     with lessor.connect(endpoint) as client:
         lease = client.acquire("job", ttl=300)
         directory.stop()
         lease.renew()
-        assert not directory.read_record().endpoint
         assert client.try_acquire("kept") is None
         until(lambda: list(directory.sessions.iterdir()), "the session that began on the old node has a file")
-    assert "newer release" in run_old("client.ping()").stderr
+        on_new_node = run_release(LAST_RELEASE, "print(client.try_acquire('job'), client.acquire('free').held)")
+        assert (on_new_node.stdout, without_progress(on_new_node.stderr)) == ("None True\n", "")
+
+
+def test_a_directory_of_the_first_format_is_converted(directory, endpoint, run_release):
+    kept = int(run_release("0.5.0", KEEP).stdout)
+    assert directory.format_file.read_text() == "1\n"
+    directory.stop()
+    with lessor.connect(endpoint) as client:
+        assert client.try_acquire("kept") is None
+        assert client.validate(kept)
+        assert client.acquire("job").token > kept
+        assert not directory.read_record().endpoint
+    assert "newer release" in run_release("0.5.0", "client.ping()").stderr

@@ -1,6 +1,7 @@
 """Imports earlier releases from the checkout's history, beside the current one."""
 
 import importlib.util
+import os
 import subprocess
 import sys
 import tarfile
@@ -8,7 +9,11 @@ from io import BytesIO
 
 import pytest
 
+from .patience import python_path
 from .project import ROOT
+
+LAST_RELEASE = "0.14.0"
+"""The release whose clients and nodes must work with today's."""
 
 COMMITS = {
     "0.4.0": "0521598",
@@ -20,6 +25,7 @@ COMMITS = {
     "0.11.0": "f0bb5d54",
     "0.12.0": "9137763c",
     "0.13.0": "91c6c0f0",
+    "0.14.0": "49b068bf",
 }
 
 
@@ -32,6 +38,19 @@ def extract_release(release, directory):
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has no filters
         archive.extractall(directory)
     return directory / "src"
+
+
+def install_release(release, directory):
+    """Extract a release into `directory`, and return the environment variables with which a child imports it."""
+    return {"PYTHONPATH": python_path(extract_release(release, directory))}
+
+
+def run_python(environment, *arguments):
+    """Run Python with these additional environment variables, and return the finished process."""
+    command = [sys.executable, *map(str, arguments)]
+    return subprocess.run(
+        command, env=os.environ | environment, capture_output=True, text=True, timeout=120, check=False
+    )
 
 
 def import_release(release, directory):

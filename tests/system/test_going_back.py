@@ -1,44 +1,28 @@
-"""The releases from 0.10.0 on have the same state version, so they must open whatever this release has stored."""
-
-import os
-import subprocess
-import sys
-from pathlib import Path
+"""The ways back to the last release, as `docs/operations/upgrade.md` describes them."""
 
 import pytest
 
 import lessor
+from lessor.cli import exit_codes
 from lessor.client.sansio.work.job_record import decode_record, to_record_path
+from lessor.core.wire import versions
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.local.directory import LocalDirectory
 
-from ..support.patience import python_path
-from ..support.releases import import_release
+from ..support.releases import LAST_RELEASE, install_release, run_python
 from ..support.upgrades import wait_for_upgrade
+from ..support.waiting import until
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(
-    scope="module",
-    params=["0.13.0", *[pytest.param(it, marks=pytest.mark.deep) for it in ("0.12.0", "0.11.0", "0.10.0")]],
-)
-def release(request):
-    return request.param
-
-
 @pytest.fixture(scope="module")
-def old(release, tmp_path_factory):
-    """The environment variables with which Python imports the earlier release."""
-    package = sys.modules[import_release(release, tmp_path_factory.mktemp("release"))]
-    return {"PYTHONPATH": python_path(Path(package.__file__).parents[1])}
+def old(tmp_path_factory):
+    return install_release(LAST_RELEASE, tmp_path_factory.mktemp("release"))
 
 
 def run(environment, *arguments):
-    command = [sys.executable, "-m", "lessor", *map(str, arguments)]
-    done = subprocess.run(
-        command, env=os.environ | environment, capture_output=True, text=True, timeout=120, check=False
-    )
+    done = run_python(environment, "-m", "lessor", *arguments)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -59,7 +43,8 @@ def fill(client):
     return client.acquire("held", ttl=3600, detached=True, auto_renew=False)
 
 
-def check_records(client, held):
+def check_records(client, latest):
+    """Check what `fill` has stored, and that new tokens are above that of the lease `latest`."""
     assert client.describe_namespace("reports").lock_delay == 5
     assert [(semaphore.path, semaphore.limit) for semaphore in client.semaphores()] == [(("workers",), 4)]
     assert len(client.pins()) == 1
@@ -68,57 +53,91 @@ def check_records(client, held):
     assert charge(client, "charged again") == {"payment": 7}
     with pytest.raises(lessor.AcquireTimeout), client.rate_limit("geocoder", 1, per="1d", timeout=0):
         pass
-    assert client.try_acquire("held") is None
     with client.lock("new", timeout=60) as lease:
-        assert lease.token > held.token
+        assert lease.token > latest.token
 
 
-def list_releases(cluster):
-    return [status.version for status in cluster.status().responses]
+def switch(cluster, node, environment, end):
+    end(node)
+    cluster.start(node, env=environment)
+    cluster.wait_until_caught_up(node)
 
 
-def test_a_cluster_goes_back_one_node_at_a_time_and_keeps_its_locks(release, old):
+def test_until_the_last_node_is_upgraded_a_cluster_goes_back_and_keeps_its_locks(old):
     with LocalCluster(3) as cluster:
-        cluster.start()
-        wait_for_upgrade(cluster.endpoint_of.values())
+        cluster.start(env=old)
+        wait_for_upgrade(cluster.endpoint_of.values(), version=versions.BASELINE)
+        for node in (1, 2):
+            switch(cluster, node, {}, cluster.stop)
+        run({}, "leader", "transfer", "--to", 1, "--endpoints", cluster.endpoints)
         with lessor.connect(cluster.endpoints) as client:
             held, renewed = fill(client), client.acquire("renewed", ttl=600)
-            for node, end in zip(cluster.nodes, (cluster.stop, cluster.kill, cluster.stop), strict=True):
-                end(node)  # a killed node has to replay its journal
-                cluster.start(node, env=old)
-                cluster.wait_until_caught_up(node)
-            assert list_releases(cluster) == [release] * 3
+            switch(cluster, 1, old, cluster.kill)  # a killed node has to replay its journal
+            switch(cluster, 2, old, cluster.stop)
+            assert [status.version for status in cluster.status().responses] == [LAST_RELEASE] * 3
             renewed.renew()
             assert client.validate(held.token)
+            assert client.try_acquire("held") is None
             check_records(client, held)
 
 
-def test_the_earlier_release_restores_a_backup(release, old, tmp_path):
-    with LocalCluster(1) as cluster:
-        cluster.start()
-        wait_for_upgrade([cluster.endpoints])
+@pytest.mark.parametrize("size", [1, 3])
+def test_afterwards_it_needs_the_backup_from_before_the_upgrade(size, old, tmp_path):
+    with LocalCluster(size) as cluster:
+        cluster.start(env=old)
+        wait_for_upgrade(cluster.endpoint_of.values(), version=versions.BASELINE)
         with lessor.connect(cluster.endpoints) as client:
-            held = fill(client)
-        run({}, "backup", tmp_path / "new.lessor", "--endpoints", cluster.endpoints)
-        cluster.stop(1)
-        target = ["--data", cluster.data_dir(1), "--cluster", f"1={cluster.endpoints}"]
-        run(old, "restore", tmp_path / "new.lessor", *target, "--longest-lease", 0)
+            fill(client)
+        run({}, "backup", tmp_path / "before", "--endpoints", cluster.endpoints)
+        for node in cluster.nodes:
+            switch(cluster, node, {}, cluster.stop)
+        wait_for_upgrade(cluster.endpoint_of.values())
+        with lessor.connect(cluster.endpoints) as client, client.lock("state") as latest:
+            latest.write(b"day 7")
+        run({}, "backup", tmp_path / "after", "--endpoints", cluster.endpoints)
+        for node in cluster.nodes:
+            cluster.stop(node)
+
+        cluster.start(1, env=old)
+        until(lambda: not cluster.running, "the last release refuses the directory")
+        assert cluster.handles[1].process.returncode == exit_codes.NODE_UNUSABLE
+        members = ",".join(f"{node}={endpoint}" for node, endpoint in cluster.endpoint_of.items())
+        options = ["--cluster", members, "--longest-lease", 0]
+        refused = run_python(old, "-m", "lessor", "restore", tmp_path / "after", "--into", tmp_path / "no", *options)
+        assert refused.returncode != 0
+        assert f"version {versions.LATEST}" in refused.stderr
+
+        if size == 1:
+            run(old, "restore", tmp_path / "before", "--data", cluster.data_dir(1), *options)
+        else:
+            run(old, "restore", tmp_path / "before", "--into", tmp_path / "new", *options)
+            for node in cluster.nodes:
+                run(old, "restore", tmp_path / "new" / f"node{node}", "--data", cluster.data_dir(node))
         cluster.start(env=old)
         with lessor.connect(cluster.endpoints) as client:
-            check_records(client, held)
-        assert list_releases(cluster) == [release]
+            check_records(client, latest)
+        assert {status.version for status in cluster.status().responses} == {LAST_RELEASE}
 
 
-def test_the_earlier_release_serves_a_local_directory(release, old, tmp_path, monkeypatch):
+def test_so_does_a_local_directory(old, tmp_path, monkeypatch):
     monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "60")  # in case the test run is killed
     directory = LocalDirectory(tmp_path.resolve() / "locks")
     endpoint = f"local:{directory.path}"
     try:
+        run(old, "lock", "first", "--endpoints", endpoint, "--", "true")
         with lessor.connect(endpoint) as client:
-            held = fill(client)
+            fill(client)
+        run({}, "backup", tmp_path / "before", "--endpoints", endpoint)
         directory.stop()
-        assert release in run(old, "status", "--endpoints", endpoint)
+        with lessor.connect(endpoint) as client, client.lock("state") as latest:
+            latest.write(b"day 7")
+            until(lambda: f"state version {versions.LATEST}" in run({}, "status", "--endpoints", endpoint), "upgrade")
+        directory.stop()
+
+        run(old, "restore", tmp_path / "before", "--data", directory.path / "data", "--longest-lease", 0)
+        run(old, "lock", "first", "--endpoints", endpoint, "--", "true")
+        assert f"state version {versions.BASELINE}" in run(old, "status", "--endpoints", endpoint)
         with lessor.connect(endpoint) as client:
-            check_records(client, held)
+            check_records(client, latest)
     finally:
         directory.stop(retire=True)
