@@ -35,5 +35,5 @@ def test_every_release_has_a_date_and_begins_with_its_highlights():
         assert re.match(r"Unreleased\n|[\d.]+ \(\d{4}-\d\d-\d\d\)\n\n### Highlights\n", section)
         headings = re.findall(r"^### (.+)", section, re.MULTILINE)
         assert headings == [heading for heading in HEADINGS if heading in headings]
-        if not section.startswith(("Unreleased", "0.1.0 ")):  # the first release had nothing to change or fix
+        if not section.startswith("Unreleased"):
             assert headings == list(HEADINGS)
