@@ -147,8 +147,7 @@ class Namespace:
 class Session:
     """A client session. `timeout` is in seconds, and `held` and `waiting` are counts of its claims.
 
-    `holder` is the client's default holder name, and `host` is the machine that it runs on. Both are empty for a client
-    older than 0.3.0.
+    `holder` is the client's default holder name, and `host` is the machine that it runs on.
     """
 
     number: int
@@ -393,7 +392,7 @@ def list_registers(namespace: str, name: Name | None, *, data: bool) -> Steps[li
         return RegisterView("/".join(info.path), info.path, info.namespace, info.version, info.token, contents)
 
     check_flag("data", data)
-    if name is None and not data:  # every release supports this
+    if name is None and not data:  # unlike a consistent read, this tolerates concurrent writes
         return (yield from list_records("registers", namespace, RegisterInfo, view=to_view))
     records = yield from _read_registers(namespace, () if name is None else to_path(name), data=data)
     return [to_view(expect(record, RegisterInfo)) for record in records]
@@ -578,7 +577,7 @@ def _to_lease_views(page: ClaimPage, anchor: Anchor) -> list[LeaseView]:
 
 
 def search_sessions(namespace: str) -> Steps[list[Session]]:
-    """Fetch all sessions with their holders and hosts. A cluster that has not been upgraded rejects the request."""
+    """Fetch all sessions with their holders and hosts."""
     sessions: list[Session] = []
     cursor = 0
     while True:

@@ -37,8 +37,8 @@ from ..suggestions import did_you_mean
 SUMMARY = "Print events as they happen: a lease is queued, granted, renewed, released, expired or broken."
 NOTES = """
 The command runs until Ctrl-C. It survives node failures and leader changes, and reports when the service is not
-responding. Each line starts with the event's time, revision and kind. `~` marks an estimated time, because nodes
-running version 0.1 do not timestamp their events.
+responding. Each line starts with the event's time, revision and kind. `~` marks an estimated time, because events
+that were logged under state version 1 have no timestamp.
 
 --since replays past events. Every node retains about half a million, even across restarts, and reports older ones as
 missed. Renewals are retained only among the last 10,000 events, and are then left out without a report. A leader that
@@ -215,7 +215,7 @@ def _describe_outage(cluster: ClusterStatus, endpoints: list[str]) -> str:
 
 
 class EventTimeEstimator:
-    """Estimates wall-clock times for events from version 0.1 nodes. Such events carry only a lease clock reading."""
+    """Estimates wall-clock times for the events of state version 1, which carry only a lease clock reading."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
         self._endpoints = endpoints

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from ...core.errors import BadRequest, LessorError
+from ...core.errors import LessorError
 from ...core.wire.commands import KEEP, Operation
-from ...core.wire.results import NamespaceInfo, PinInfo, Result, SemaphoreInfo, SessionInfo
+from ...core.wire.results import NamespaceInfo, PinInfo, Result, SemaphoreInfo
 from ...core.wire.validation import check_operation
 from .. import access, holders, operations
 from ..access import KeyRule
@@ -433,8 +433,8 @@ class AdminClient:
     ) -> list[RegisterView]:
         """Return the registers at or below `name`, or else all those in this namespace or in all namespaces.
 
-        With `name` or `data`, the result is one consistent read: it shows all the registers at a single instant. That
-        needs lessor 0.4.0 on every node. Otherwise, a long listing may reflect only some of the concurrent writes.
+        With `name` or `data`, the result is one consistent read: it shows all the registers at a single instant.
+        Otherwise, a long listing may reflect only some of the concurrent writes.
 
         Args:
             name: the path to list. Pass `()` for the whole namespace.
@@ -471,13 +471,7 @@ class AdminClient:
         [1]
         """
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
-        deadline_ms = to_deadline(timeout)
-        try:
-            return await self._run_steps(operations.search_sessions(namespace), deadline_ms)
-        except BadRequest:  # the cluster is too old to search
-            return await self._run_steps(
-                operations.list_records("sessions", namespace, SessionInfo, view=operations.to_session), deadline_ms
-            )
+        return await self._run_steps(operations.search_sessions(namespace), to_deadline(timeout))
 
     async def allow_key(
         self,

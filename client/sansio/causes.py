@@ -96,8 +96,6 @@ def describe_blockers(result: Blockers, claim: ClaimRequest, endpoints: Sequence
             return WaitCause(f"a lock delay blocks {name} since the lease of {tombstone.holder!r} ended", is_block=True)
         if blocker is result.blockers[0] and (relative := describe_relative(blocker.claims, claim.resources)):
             rule = f"; {NESTING_RULE}"
-            if blocker.reason == "capacity":  # older nodes report that, even if units are free
-                return WaitCause(relative + rule, is_nested=True)
             if blocker.reason == "queued" and blocker.claims[0].pool_count <= 1:
                 kept = f"{relative}, and "
         if blocker.reason == "capacity":

@@ -68,8 +68,8 @@ class Dispatcher:
                 result = NotHeld()
             on_done(result)
 
-        # The service cannot always tell: it may predate state version 6, this session may have resumed the lease
-        # again, and a replacement cluster reuses the numbers.
+        # The service cannot always tell: this session may have resumed the lease again, and a replacement cluster
+        # reuses the numbers.
         if lease.loss in (Loss.TAKEN_OVER, Loss.REPLACED):
             on_done(NotHeld())
         else:

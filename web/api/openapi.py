@@ -583,7 +583,7 @@ def build_spec() -> Schema:
             "/api/timeline": {
                 "get": _operation(
                     "getTimeline",
-                    "Get the holds and waits in a time range, with one lane per name. Returns 501 on an older cluster.",
+                    "Get the holds and waits in a time range, with one lane per name.",
                     "Timeline",
                     query=(
                         *SCOPE_PARAMS,
@@ -594,7 +594,7 @@ def build_spec() -> Schema:
             "/api/activity": {
                 "get": _operation(
                     "getActivity",
-                    "Get the grant rate, wait times and losses in a time range. Returns 501 on an older cluster.",
+                    "Get the grant rate, wait times and losses in a time range.",
                     "Activity",
                     query=(
                         *SCOPE_PARAMS,
@@ -634,7 +634,7 @@ def build_spec() -> Schema:
                 "parameters": [_path_param("claim", "The `claim` number of a waiting lease.")],
                 "get": _operation(
                     "getBlockers",
-                    "Get what keeps a claim waiting, depth first. Returns 501 on an older cluster.",
+                    "Get what keeps a claim waiting, depth first.",
                     "Blockers",
                 ),
             },

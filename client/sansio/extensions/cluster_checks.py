@@ -1,7 +1,7 @@
-"""Keeps an idle client with a session directory informed of its cluster's identity and state version.
+"""Keeps an idle client with a session directory informed of its cluster's identity.
 
-Only responses carry these, and a client without a session sends nothing. It would never learn that the cluster has
-become complete, or was upgraded or replaced, and so would not report the deaths there.
+Only responses carry it, and a client without a session sends nothing. It would never learn that the cluster was
+replaced, and so would not report the deaths there.
 """
 
 from typing import Final

@@ -11,9 +11,8 @@ import pytest
 from lessor import Unavailable
 from lessor.client.ops import backup
 from lessor.client.ops.status import UNREACHABLE_ERROR, ClusterStatus, NodeStatus
-from lessor.client.sansio.cluster import UNKNOWN_KIND
 from lessor.core.ballot import NO_BALLOT, Ballot
-from lessor.core.wire.requests import BackupChunk, FetchBackup, Rejected, StatusResponse
+from lessor.core.wire.requests import BackupChunk, FetchBackup, StatusResponse
 from lessor.transport.packets import decode_packet, encode_packet
 
 ENDPOINT = "tcp://a:1"
@@ -79,9 +78,8 @@ def chunk(request, offset):
         ({}, f"has not responded for {TIMEOUT_S} s"),
         ({"error": UNREACHABLE_ERROR}, UNREACHABLE_ERROR),
         ({"events": ["disconnected"], "respond": lambda request: [chunk(request, request.offset)]}, "broke"),
-        ({"respond": lambda _: [encode_packet([Rejected(0, UNKNOWN_KIND)])]}, "upgrade it"),
     ],
-    ids=["silent", "unreachable", "reconnected", "old"],
+    ids=["silent", "unreachable", "reconnected"],
 )
 def test_a_backup_fails_with_the_reason_once_every_attempt_has_failed(source, fault, reason):
     vars(source).update(fault)

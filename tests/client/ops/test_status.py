@@ -1,6 +1,5 @@
 """`query_status` against healthy nodes, unreachable nodes and servers that are not lessor."""
 
-import pickle
 import socket
 import threading
 from collections.abc import Iterator
@@ -13,7 +12,6 @@ import zmq
 
 import lessor
 from lessor.client.ops.status import ClusterStatus, Failure, NodeStatus, dial_node, query_status
-from lessor.client.sansio.cluster import UNKNOWN_KIND
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.wire.requests import Rejected, StatusResponse
 from lessor.transport.packets import encode_packet
@@ -64,13 +62,6 @@ def test_an_unreachable_node_is_reported_before_the_timeout() -> None:
     assert found.nodes == (NodeStatus("tcp://127.0.0.1:9", None, "cannot be reached", failure=Failure.UNREACHABLE),)
 
 
-def test_a_status_that_an_earlier_release_pickled_still_loads() -> None:
-    pickled = b"ccopyreg\n__newobj__\n(clessor.client.ops.status\nNodeStatus\ntR(Va\nNVdown\nI0\nI0\nI00\nV\nlb."
-    assert pickle.loads(pickled) == NodeStatus("a", None, "down")
-    current = NodeStatus("a", None, "down", failure=Failure.CLOSED)
-    assert pickle.loads(pickle.dumps(current)) == current
-
-
 @pytest.mark.slow
 def test_an_unresponsive_node_costs_one_timeout_and_hides_no_other_node() -> None:
     with socket.create_server(("127.0.0.1", 0)) as unresponsive, lessor.embedded() as node:
@@ -96,12 +87,6 @@ def test_a_response_in_another_protocol_is_reported_as_an_error() -> None:
             node = query_status([endpoint], timeout=60).nodes[0]
         assert node.response is None
         assert message in node.error
-
-
-def test_a_node_that_rejects_only_the_announcement_is_healthy() -> None:
-    """Version 0.1.0 does not know that message."""
-    with responding_with(encode_packet([Rejected(0, UNKNOWN_KIND)]), encode_packet([RESPONSE])) as endpoint:
-        assert query_status([endpoint], timeout=60).responses == [RESPONSE]
 
 
 def test_a_shared_address_is_redialed_until_the_wanted_node_responds() -> None:

@@ -11,6 +11,7 @@ from lessor.client.states import LeaseState, Loss
 from lessor.core.wire.commands import Release, Renew
 from lessor.core.wire.requests import Request, Response
 from lessor.core.wire.results import TOO_MANY, ClaimPhase, ClaimStatus, Failed
+from lessor.core.wire.versions import LATEST
 
 from ...support.fake_nodes import IDENTITY
 from ...support.fake_service import FakeClient, Hop, World
@@ -280,7 +281,8 @@ def test_a_refused_renewal_is_retried_soon() -> None:  # P4
         nonlocal refused
         if isinstance(request.operation, Renew) and refused:
             refused -= 1
-            return Response(request.number, world.service.clock_ms(world.now), Failed(TOO_MANY, "full"), IDENTITY)
+            clock_ms = world.service.clock_ms(world.now)
+            return Response(request.number, clock_ms, Failed(TOO_MANY, "full"), IDENTITY, LATEST)
         return None
 
     world.service.reply = busy

@@ -1,6 +1,5 @@
-"""Clients of this and earlier releases against a leader that is overloaded, slow, or enforcing a quota."""
+"""Clients of this and the previous release against a leader that is overloaded, slow, or enforcing a quota."""
 
-import sys
 from dataclasses import replace
 from importlib import import_module
 from itertools import count
@@ -9,7 +8,7 @@ from random import Random
 import pytest
 
 from ...support.fake_service import World
-from ...support.releases import COMMITS, import_release
+from ...support.releases import import_release
 from ...support.tiers import mostly_slow
 
 CURRENT = "current"
@@ -76,7 +75,7 @@ class Application:
         return len(self.granted) - granted, self.gateway.busy_count - refused
 
 
-@pytest.fixture(params=[CURRENT, *(pytest.param(release, marks=pytest.mark.deep) for release in COMMITS)])
+@pytest.fixture(params=[CURRENT, pytest.param("0.14.0", marks=pytest.mark.deep)])
 def package(request, tmp_path_factory):
     return "lessor" if request.param == CURRENT else import_release(request.param, tmp_path_factory.mktemp("release"))
 
@@ -84,9 +83,8 @@ def package(request, tmp_path_factory):
 @pytest.mark.slow
 @pytest.mark.parametrize("names", mostly_slow(PATHS))
 def test_an_application_recovers_from_an_overload_and_keeps_its_order(package, names, monkeypatch):  # P7
-    import_module(f"{package}.client.sansio.protocol")
-    if hasattr(window := sys.modules.get(f"{package}.client.sansio.send_window"), "BURST_START"):
-        monkeypatch.setattr(window, "BURST_START", window.WINDOW)  # a smaller burst would not be refused
+    window = import_module(f"{package}.client.sansio.send_window")
+    monkeypatch.setattr(window, "BURST_START", window.WINDOW)  # a smaller burst would not be refused
     app = Application(package, names)
     world = app.world
     world.service.commits_stalled = True
@@ -143,9 +141,8 @@ def test_slow_disks_delay_calls_but_refuse_none(package, names):
         world.run(600)
         world.commit()
     assert not app.gateway.busy_count
-    if not package.endswith(COMMITS["0.5.0"]):  # that client slows itself down when the leader is silent
-        assert len(app.granted) == 600
-        assert max(app.waits_ms) < 2 * 600
+    assert len(app.granted) == 600
+    assert max(app.waits_ms) < 2 * 600
 
 
 @pytest.mark.slow

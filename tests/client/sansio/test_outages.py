@@ -5,7 +5,6 @@ import pytest
 from lessor.client.errors import KeyRefused, Unavailable
 from lessor.client.sansio.leader_search import QUICK_PROBE_MS
 from lessor.client.sansio.requests import RESPONSE_TIMEOUT_MS
-from lessor.core.wire import versions
 from lessor.core.wire.commands import Claim, Describe, Withdraw
 from lessor.core.wire.requests import Request
 
@@ -92,10 +91,9 @@ def test_a_claim_that_its_withdrawal_has_overtaken_is_not_executed():
     assert world.service.kinds.count("granted") == 1
 
 
-@pytest.mark.parametrize("version", [versions.WITHDRAWALS - 1, versions.LATEST])
-def test_abandoned_claims_do_not_outlive_their_session(version):
+def test_abandoned_claims_do_not_outlive_their_session():
     """Behind a slow link, they once filled session after session, and nothing else was granted for minutes."""
-    world = World(version=version)
+    world = World()
     client = warm(world, session_timeout_ms=900)
     world.delivery = lambda _: ()
     world.finish(*[client.acquire(f"n{number}", timeout_ms=1_000) for number in range(30)])

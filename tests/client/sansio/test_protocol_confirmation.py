@@ -6,7 +6,6 @@ import pytest
 
 from lessor.client.errors import AcquireTimeout, BadRequest
 from lessor.core import limits
-from lessor.core.wire import versions
 from lessor.core.wire.commands import Adopt, Break, CreateNamespace, NamespaceConfig, Pin, Renew
 from lessor.core.wire.requests import Rejected, Request
 
@@ -209,11 +208,8 @@ def test_an_unconfirmed_grant_survives_once_another_client_relies_on_it(promise:
     assert queue.outlives_session()
 
 
-@pytest.mark.parametrize(
-    ("ttl_ms", "version"), [(limits.UNCONFIRMED_TTL_MS_MAX, versions.LATEST), (TTL_MS, versions.CONFIRMED_GRANTS - 1)]
-)
-def test_a_default_ttl_or_an_older_cluster_needs_no_confirmation(ttl_ms: int, version: int) -> None:
-    queue = Queue(ttl_ms, world=World(version=version))
+def test_a_default_ttl_needs_no_confirmation() -> None:
+    queue = Queue(limits.UNCONFIRMED_TTL_MS_MAX)
     queue.release()
     queue.world.finish(queue.wait)
     assert not any(map(is_renewal, queue.world.hops))

@@ -6,7 +6,6 @@ from lessor.client.sansio.extensions.resume import LeaseResumer
 from lessor.client.sansio.records import DEFAULT_TERMS, LeaseRecord
 from lessor.client.ticket import Ticket
 from lessor.core import limits
-from lessor.core.wire import versions
 from lessor.core.wire.commands import EndSession, Ping, Renew
 from lessor.core.wire.requests import Request
 
@@ -146,17 +145,6 @@ def test_many_watched_leases_are_polled_in_turn_and_only_until_they_are_contende
     world.run(3 * PING_INTERVAL_MS)
     sent = [each for hop in world.hops if hop.client == holder.number for each in requests(hop)]
     assert sum(bool(each.claims) for each in sent if isinstance(each, Ping)) <= 1
-
-
-def test_an_older_cluster_reports_nothing() -> None:
-    world = World(version=versions.CONTENTION_NOTICES - 1)
-    holder, other = world.client(), world.client()
-    lease = hold(holder)
-    calls = watch(holder, lease)
-    other.acquire()
-    world.run(3 * PING_INTERVAL_MS)
-    assert calls == []
-    assert holder.holds(lease)
 
 
 def test_a_client_that_never_pings_does_not_accumulate_watched_leases() -> None:  # P10

@@ -8,8 +8,6 @@ import pytest
 from lessor.client.sansio.records import LeaseRecord, LeaseTerms
 from lessor.client.states import Loss
 from lessor.core.wire import commands as c
-from lessor.core.wire import versions
-from lessor.core.wire.requests import Rejected, Request
 from lessor.core.wire.results import Declined, NotHeld, Transacted
 from lessor.core.wire.traits import TRAITS
 
@@ -35,8 +33,8 @@ def make(kind: type, lease: LeaseRecord) -> Any:
     return replace(examples[kind], session=lease.session, attach=lease.attach)
 
 
-def hold(version: int = versions.LATEST, kind: type = c.Release) -> tuple[World, FakeClient, LeaseRecord]:
-    world = World(version=version)
+def hold(kind: type = c.Release) -> tuple[World, FakeClient, LeaseRecord]:
+    world = World()
     owner = world.client(auto_ping=False, session_timeout_ms=60_000)
     if kind is c.Complete:
         claim, terms = replace(once("x", ttl_ms=TTL_MS), detached=True), LeaseTerms(auto_renew=False)
@@ -97,20 +95,8 @@ def test_a_refusal_reveals_a_missed_takeover(kind: type) -> None:
 @pytest.mark.parametrize("kind", SINGLE)
 @pytest.mark.parametrize("same_client", [False, True])
 def test_a_known_takeover_needs_no_help_from_the_service(kind: type, *, same_client: bool) -> None:
-    world, owner, lease = hold(versions.HOLDER_WRITES - 1)
+    world, owner, lease = hold()
     resume(owner if same_client else world.client(), lease)
     world.until(lambda: lease.has_ended)
+    world.delivery = lambda _: ()
     assert call_as_holder(owner, lease, kind) == NotHeld()
-
-
-def test_a_rejected_request_keeps_the_fields_of_the_previous_version() -> None:
-    world, owner, lease = hold()
-    resume(world.client(), lease)
-
-    def reject_version_6(_: int, request: Request) -> Rejected | None:
-        steps = getattr(request.operation, "steps", ())
-        return Rejected(request.number, "wrong number of fields") if steps and steps[0].session else None
-
-    world.service.reply = reject_version_6
-    transaction = c.Transact((), (make(c.PutRegister, lease), make(c.Release, lease)))
-    assert finished(world, owner.call(transaction)).value.index == 1

@@ -1,13 +1,10 @@
 """Claims for marks under lost messages, and what the client tells the service about the end of a lease."""
 
-from dataclasses import replace
-
 import pytest
 
-from lessor.client.errors import AcquireTimeout, ClusterTooOld
+from lessor.client.errors import AcquireTimeout
 from lessor.client.states import Loss
-from lessor.core import limits
-from lessor.core.wire import causes, versions
+from lessor.core.wire import causes
 from lessor.core.wire.requests import Notice
 
 from ...support.fake_nodes import IDENTITY
@@ -96,20 +93,9 @@ def test_a_mark_that_times_out_while_the_client_closes_is_sent_again():  # P15
     assert count_marks(world) == 1
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("claim", [once("a"), once("a", wait_ms=9_000, ttl_ms=60_000), mark("a"), permit("a", limit=1)])
-def test_an_older_cluster_says_so(claim):
-    world = World(version=versions.MARKS - 1)
-    leader = world.service.gateways[1]
-    leader.summary = replace(leader.summary, term=world.service.ballot)  # it has applied the whole log
-    error = finished(world, ask(world.client(), claim, limits.UPGRADE_WAIT_MS + 5_000)).value
-    assert (type(error), error.indefinite, world.claims()) == (ClusterTooOld, False, [])
-
-
-@pytest.mark.parametrize("version", [versions.REPORTED_LOSSES - 1, versions.REPORTED_LOSSES])
 @pytest.mark.parametrize("terms", [{"max_hold_ms": 4_000}, {"progress_ms": 500}, {"auto_renew": False}])
-def test_a_loss_that_the_client_notices_first_is_not_recorded_as_a_release(terms, version):
-    world = World(version=version)
+def test_a_loss_that_the_client_notices_first_is_not_recorded_as_a_release(terms):
+    world = World()
     client = world.client()
     lease = finished(world, client.acquire("a", 3_000, **terms)).lease
     world.run(2_500)
@@ -117,7 +103,7 @@ def test_a_loss_that_the_client_notices_first_is_not_recorded_as_a_release(terms
     world.until(lambda: lease.loss)
     world.finish(client.close())
     ends = [kind for kind in world.service.kinds if kind in ("expired", "released")]
-    assert ends == ["expired" if version >= versions.REPORTED_LOSSES else "released"]
+    assert ends == ["expired"]
 
 
 def test_ticks_skip_unrenewed_leases_until_each_expires():  # P8

@@ -1,10 +1,10 @@
 """A claim for some names of a pool under faults, and the tries that stand in for it."""
 
-from dataclasses import replace
+import math
 
 import pytest
 
-from lessor.client.errors import AcquireTimeout, ClusterTooOld
+from lessor.client.errors import AcquireTimeout
 from lessor.core import limits
 from lessor.core.wire import versions
 from lessor.core.wire.commands import FOREVER, Claim, ClaimAny, EndSession
@@ -15,9 +15,8 @@ from lessor.core.wire.results import Denied
 from ...support.fake_service import World
 from ..fake_clients import finished
 from .faults import each_fault
+from .previous_nodes import PreviousNodes
 from .test_protocol_marks import ask, lose_notices
-
-OLD, NEW = versions.POOL_WAITS - 1, versions.POOL_WAITS
 
 
 def pool(size, *, count=1, wait_ms=FOREVER, ttl_ms=30_000, width=6):
@@ -69,14 +68,14 @@ def test_no_fault_leaves_a_waiter_with_the_wrong_names():  # P3, P6
 
 @pytest.mark.parametrize("fault", ["lost notice", "missed announcement", "new session"])
 def test_the_names_of_a_grant_come_from_the_service(fault):  # P3
-    world = World()
+    nodes = PreviousNodes(world := World(version=versions.BASELINE))
     client, outcome, free = queue(world, claim := pool(20))
     if fault == "lost notice":
         world.delivery = lose_notices
     elif fault == "new session":
         world.finish(world.client().call(EndSession(client.protocol.session.number)))
     else:
-        world.service.gateways[1]._announced.put(client.connection.identity, None)
+        nodes.forget()
     free()
     assert finished(world, outcome).lease.resources == claim.resources[-1:]
     if fault == "missed announcement":
@@ -94,10 +93,10 @@ def test_a_long_grant_is_confirmed_before_it_is_returned():  # P4
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("version", "size"), [(OLD, 200), (NEW, 200), (NEW, limits.POOL_NAMES_MAX + 1)])
+@pytest.mark.parametrize("size", [200, limits.POOL_NAMES_MAX + 1])
 @pytest.mark.parametrize("wait_ms", [0, 1])
-def test_no_timeout_is_too_short_to_find_the_last_free_name(version, size, wait_ms):
-    world, claim = World(version=version), pool(size, wait_ms=wait_ms)
+def test_no_timeout_is_too_short_to_find_the_last_free_name(size, wait_ms):
+    world, claim = World(), pool(size, wait_ms=wait_ms)
     hold(world, claim.resources[1:])
     client = world.client()
     assert finished(world, ask(client, claim, wait_ms or 20)).lease.resources == claim.resources[:1]
@@ -106,14 +105,15 @@ def test_no_timeout_is_too_short_to_find_the_last_free_name(version, size, wait_
     assert not getattr(refused.value, "indefinite", False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["granted", "timeout", "abandoned", "closed"])
-def test_a_waiter_polls_an_older_cluster_gently(end):
-    world, claim = World(version=OLD), pool(3)
+def test_a_waiter_polls_a_pool_that_is_too_large_to_queue_gently(end):
+    world, claim = World(), pool(limits.POOL_NAMES_MAX + 1)
     free, client = hold(world, claim.resources), world.client()
     outcome = ask(client, claim, 15_000)
     world.run(10_000)
-    assert {type(request) for request in list_requests(world)} == {Claim}
-    assert len(list_requests(world)) < 30
+    assert not any(request.wait_ms for request in list_requests(world))
+    assert len(list_requests(world)) < 30 * math.ceil(len(claim.resources) / limits.RESOURCES_PER_CLAIM_MAX)
     if end == "abandoned":
         client.abandon(outcome)
     elif end == "closed":
@@ -124,25 +124,6 @@ def test_a_waiter_polls_an_older_cluster_gently(end):
     world.run(1_100)
     assert len(world.claims(b"pool")) == (end == "granted")
     assert not client.protocol._acquires.list_pending()
-
-
-@pytest.mark.parametrize("count", [1, 2])
-def test_a_client_that_has_missed_the_upgrade_still_queues(count):
-    world, claim = World(), pool(3, count=count)
-    hold(world, claim.resources)
-    client = world.client()
-    world.finish(client.acquire("other", 30_000))
-    client.protocol._requests.version = OLD
-    ask(client, claim)
-    world.until(lambda: world.claims(b"pool"), 20)
-
-
-def test_an_older_cluster_refuses_several_names():
-    world = World(version=OLD)
-    leader = world.service.gateways[1]
-    leader.summary = replace(leader.summary, term=world.service.ballot)  # it has applied the whole log
-    error = finished(world, ask(world.client(), pool(3, count=2))).value
-    assert (type(error), error.indefinite, world.claims()) == (ClusterTooOld, False, [])
 
 
 def test_many_waiters_for_a_large_pool_do_not_overfill_a_packet():

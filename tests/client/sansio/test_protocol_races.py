@@ -2,8 +2,7 @@
 
 from lessor.client.errors import AcquireTimeout, ClientClosed, Unavailable
 from lessor.core import limits
-from lessor.core.wire import versions
-from lessor.core.wire.commands import Break, Claim, CloseSession, Describe, Release
+from lessor.core.wire.commands import Break, Cancel, CloseSession, Describe, Release
 from lessor.core.wire.requests import Busy, Notice, Redirect
 from lessor.core.wire.results import ClaimPage, ClaimPhase, ClaimStatus, SessionClosed
 from lessor.transport.packets import encode_packet
@@ -37,7 +36,7 @@ def test_a_timeout_is_definite_if_the_claim_is_reported_gone_before_the_timer_fi
     waiting = client.acquire(timeout_ms=1_000)
     world.run(100)
     (claim,) = world.claims(waiting.tag)
-    gone = Notice(claim.session, 1_000, ClaimStatus(claim.claim, ClaimPhase.GONE, 0, 0, 0))
+    gone = Notice(claim.session, 1_000, ClaimStatus(claim.claim, ClaimPhase.GONE, 0, 0, 0), IDENTITY)
     client.protocol.receive(world.service.endpoints[1], encode_packet([gone]), waiting.acquire.deadline_ms)
     assert isinstance(waiting.value, AcquireTimeout)
     assert not waiting.value.indefinite
@@ -118,18 +117,13 @@ def test_a_call_ends_once_if_closing_reveals_that_the_session_has_expired():  # 
     assert pending.value.indefinite
 
 
-def test_a_deferred_close_ends_once_if_another_claim_reveals_that_the_session_has_ended():  # P6
-    world = World(version=versions.WITHDRAWALS - 1)  # abandoned claims are resent until they get a response
+def test_a_deferred_close_ends_once_if_a_withdrawal_reveals_that_the_session_has_ended():  # P6
+    world = World()
     client = world.client(session_timeout_ms=1_000, auto_ping=False)
-    finished(world, client.acquire("warm"))
-
-    def delay_close_and_plain_claim(_, request):
-        operation = request.operation
-        is_delayed = isinstance(operation, CloseSession) or (isinstance(operation, Claim) and not operation.detached)
-        return Busy(request.number) if is_delayed else None
-
-    world.service.reply = delay_close_and_plain_claim
-    client.acquire("detached", detached=True)
+    finished(world, world.client().acquire("taken"))
+    client.acquire("taken", detached=True)
+    world.run(100)
+    world.service.reply = lambda _, request: None if type(request.operation) is Cancel else Busy(request.number)
     client.acquire("plain")
     closing = client.close(within_ms=10_000)
     world.run(2_000)

@@ -7,9 +7,8 @@ import pytest
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import Loss
 from lessor.core import limits
-from lessor.core.wire import versions
 from lessor.core.wire.commands import Break, Renew, RenewMany
-from lessor.core.wire.requests import Rejected, Request, Response
+from lessor.core.wire.requests import Request, Response
 from lessor.core.wire.results import RenewedMany
 
 from ...support.fake_service import FakeClient, Hop, World, delivered
@@ -164,15 +163,3 @@ def test_deadlines_closer_than_a_round_trip_do_not_cost_the_later_leases() -> No
     world.delivery = lambda _: (40,)
     world.run(TTL_MS)
     assert client.held_leases()[-5:] == leases[-5:]
-
-
-@pytest.mark.parametrize("peer", ["older cluster", "older node"])
-def test_older_nodes_get_single_renewals(peer: str) -> None:
-    world = World(version=versions.LATEST if peer == "older node" else versions.BULK_RENEWALS - 1)
-    client = world.client()
-    leases = hold(client, "a", "b", "c")
-    if peer == "older node":
-        world.service.reply = lambda _, r: Rejected(r.number, "unknown") if type(r.operation) is RenewMany else None
-    world.run(3 * TTL_MS)
-    assert client.held_leases() == leases
-    assert (RenewMany in map(type, list_renewals(world))) == (peer != "older cluster")

@@ -1,6 +1,5 @@
 """After the cluster at the same addresses was replaced or restored from old data, no earlier lease is valid."""
 
-import itertools
 import random
 from collections.abc import Sequence
 
@@ -9,7 +8,6 @@ import pytest
 from lessor.client.errors import Unavailable
 from lessor.client.sansio.cluster import (
     UNIDENTIFIED_MAX,
-    UNKNOWN_KIND,
     ClusterTracker,
     ResponseOrigin,
     explain_replacement,
@@ -17,14 +15,16 @@ from lessor.client.sansio.cluster import (
 from lessor.client.states import LeaseState, Loss
 from lessor.core import limits
 from lessor.core.wire.commands import Break, CreateSemaphore, Describe, Release, Renew, Transact, Validate
-from lessor.core.wire.requests import Announce, Notice, Rejected, Response
+from lessor.core.wire.requests import Announce, Notice, Response
 from lessor.core.wire.results import ClaimPage, ClaimPhase, ClaimStatus, Done, NotHeld, Released, SessionClosed
+from lessor.core.wire.versions import BASELINE, FIRST, LATEST
 from lessor.transport.packets import decode_packet, encode_packet
 
 from ...support.fake_nodes import IDENTITY
 from ...support.fake_service import Hop, World, delivered
 from ...support.seeds import quick_and_deep_seeds
 from ...support.tiers import mostly_slow
+from .previous_nodes import PreviousNodes
 
 OTHER = IDENTITY + 1
 
@@ -35,7 +35,7 @@ def announcements(world: World) -> list[Hop]:
 
 @pytest.mark.parametrize("noticed", mostly_slow([True, False]))
 @pytest.mark.parametrize(
-    ("identity", "clock_ms"), mostly_slow([(IDENTITY, 0), *itertools.product([0, OTHER], [0, 39_000, 10**9])])
+    ("identity", "clock_ms"), mostly_slow([(IDENTITY, 0), (OTHER, 0), (OTHER, 39_000), (OTHER, 10**9)])
 )
 def test_a_client_starts_over_with_a_replaced_cluster(identity: int, clock_ms: int, *, noticed: bool) -> None:
     world = World()
@@ -65,6 +65,21 @@ def test_a_client_starts_over_with_a_replaced_cluster(identity: int, clock_ms: i
     assert other.held_leases() == [theirs.lease], "nobody has ended it by its number"
 
 
+@pytest.mark.parametrize("clock_ms", mostly_slow([39_000, 0, 10**9]))
+def test_a_lease_is_lost_to_a_new_cluster_that_has_no_identity_yet(clock_ms: int) -> None:  # P3
+    PreviousNodes(world := World(version=BASELINE))
+    client = world.client(session_timeout_ms=60_000)
+    world.run(30_000)
+    old = client.acquire("x", 60_000)
+    world.finish(old)
+    world.replace(clock_ms, 0, noticed=False)
+    world.service.state.header.version = FIRST
+    new = client.acquire("y", timeout_ms=20_000)
+    world.finish(new)
+    assert (old.lease.loss, type(new.value), world.claims()) == (Loss.REPLACED, Unavailable, [])
+    assert "start or upgrade every member" in str(new.value)
+
+
 def test_a_close_that_meets_a_replaced_cluster_succeeds() -> None:
     world = World()
     client = world.client()
@@ -89,7 +104,7 @@ def test_a_notice_is_not_believed_if_its_packet_shows_a_rollback() -> None:  # P
     (request,) = world.hops[-1].messages
     (claim,) = world.claims(waiting.tag)
     grant = Notice(claim.session, 40_000, ClaimStatus(claim.claim, ClaimPhase.HELD, 2, 70_000, 0), IDENTITY)
-    waiter.receive(1, encode_packet([grant, Response(request.number, 1, NotHeld(), IDENTITY)]))
+    waiter.receive(1, encode_packet([grant, Response(request.number, 1, NotHeld(), IDENTITY, LATEST)]))
     assert not waiting.done
     assert waiter.protocol.session is None
 
@@ -98,43 +113,14 @@ def test_the_warning_about_a_local_node_blames_its_directory() -> None:
     assert "directory was deleted" in explain_replacement(ResponseOrigin.RESTORED, "here", is_local=True)
 
 
-def test_a_cluster_that_gets_an_identity_counts_as_the_same() -> None:
-    world = World()
-    header = world.service.state.header
-    header.cluster = 0
-    client = world.client()
-    lease = client.acquire("x", 3_000)
-    world.finish(lease)
-    header.cluster = IDENTITY
-    world.run(20_000)
-    assert client.held_leases() == [lease.lease]
-    assert client.protocol._requests.tracker.cluster == IDENTITY
-
-
-def test_a_waiter_from_before_the_cluster_had_an_identity_gets_its_grant_at_once() -> None:
-    world = World()
-    world.service.state.header.cluster = 0
-    holder, waiter = world.client(), world.client(session_timeout_ms=600_000)
-    first = holder.acquire("x", 600_000)
-    world.finish(first)
-    second = waiter.acquire("x", 600_000)
-    world.run(1_000)
-    assert not second.done
-    world.service.state.header.cluster = IDENTITY
-    world.finish(holder.release(first.lease))
-    world.run(100)
-    assert waiter.held_leases() == [second.lease]
-
-
 @pytest.mark.parametrize("count", [1, 2 * limits.CLAIMS_PER_PING_MAX])
-def test_a_holder_from_before_the_cluster_had_an_identity_learns_of_a_break_at_once(count: int) -> None:
-    world = World()
-    world.service.state.header.cluster = 0
+def test_a_holder_learns_of_a_break_at_once_from_a_notice_without_an_identity(count: int) -> None:
+    nodes = PreviousNodes(world := World(version=BASELINE))
     holder = world.client(session_timeout_ms=600_000)
     held = [holder.acquire(f"x{number}", 600_000) for number in range(count)]
     world.finish(*held)
     world.run(1_000)
-    world.service.state.header.cluster = IDENTITY
+    nodes.forget()
     last = held[-1].lease
     world.broken.add(last.token)
     world.finish(world.client().call(Break(last.token, "stuck")))
@@ -161,22 +147,22 @@ def test_leases_that_outlive_their_session_while_they_are_being_polled_stay_held
     assert len(client.held_leases()) == len(held)
 
 
-def test_a_grant_notice_from_another_cluster_is_not_trusted() -> None:  # P3
+@pytest.mark.parametrize("identity", [0, OTHER])
+def test_a_grant_notice_that_may_be_from_another_cluster_is_not_trusted(identity: int) -> None:  # P3
     world = World()
-    world.service.state.header.cluster = 0
     holder, waiter = world.client(), world.client()
     world.finish(holder.acquire("x", 600_000))
     second = waiter.acquire("x", 600_000)
     world.run(1_000)
     grant = ClaimStatus(second.acquire.claim, ClaimPhase.HELD, 2, 10**6, 0, 600_000)
-    notice = Notice(waiter.protocol.session_number, 1_000, grant, OTHER)
+    notice = Notice(waiter.protocol.session_number, 1_000, grant, identity)
     waiter.protocol.receive(waiter.protocol.target, encode_packet([notice]), waiter.now_ms)
     world.run(1_000)
     assert not second.done
 
 
 def classify(tracker: ClusterTracker, cluster: int, sent_ms: int) -> ResponseOrigin:
-    how = {"min_clock_ms": 132, "announced": True, "clock_jumped": False}
+    how = {"min_clock_ms": 132, "announced": True}
     return tracker.classify(cluster, 170, sent_ms=sent_ms, now_ms=sent_ms + 1, **how)
 
 
@@ -199,12 +185,12 @@ def test_many_responses_to_one_burst_do_not_show_another_cluster() -> None:
 
 def test_a_node_that_forgot_the_announcement_gets_it_again_and_no_lease_is_lost() -> None:
     """This happens when ZeroMQ reconnects without the client noticing."""
-    world = World()
+    nodes = PreviousNodes(world := World(version=BASELINE))
     client = world.client()
     lease = client.acquire("x", 3_000)
     world.finish(lease)
     sent = len(announcements(world))
-    world.service.gateways[1]._announced._entries.clear()
+    nodes.forget()
     started = [client.call(Describe("default", ("x",))), client.call(CreateSemaphore("default", ("s",), 2, b""))]
     world.finish(*started)
     assert isinstance(started[0].value, ClaimPage)
@@ -226,28 +212,6 @@ def test_the_announcement_goes_with_the_first_packet_and_then_rarely() -> None:
     world.run(600_000)
     packets = sum(hop.up for hop in world.hops)
     assert before + 10 < len(announcements(world)) < packets / 10
-
-
-@pytest.mark.slow
-def test_a_node_of_the_first_release_gets_the_announcement_once_per_connection() -> None:
-    world = World()
-    world.service.state.header.cluster = 0
-    handle = world.service.handle
-
-    def of_the_first_release(node: int, connection: object, frame: bytes, now: float) -> list[object]:
-        sends = handle(node, connection, frame, now)  # type: ignore[arg-type]
-        if any(isinstance(one, Announce) for one in decode_packet(frame)):
-            refusal = Rejected(0, UNKNOWN_KIND)
-            sends.insert(0, type(sends[0])(connection, refusal) if sends else refusal)
-        return sends
-
-    world.service.handle = of_the_first_release  # type: ignore[assignment,method-assign]
-    client = world.client()
-    lease = client.acquire("x", 3_000)
-    world.finish(lease)
-    world.run(200_000)
-    assert client.held_leases() == [lease.lease]
-    assert len(announcements(world)) <= 2, "the client may notice its first connection only after it was used"
 
 
 def test_requests_by_token_are_not_repeated_to_a_new_cluster() -> None:
@@ -338,7 +302,7 @@ def test_one_response_shows_that_all_of_a_packet_are_from_an_earlier_state() -> 
     later.clock_ms += 5_000  # other responses had come before it was sent
     calls._max_call_clock_ms = later.clock_ms
     between = later.clock_ms - 1_000
-    responses = [Response(call.number, between, Done(changed=True), IDENTITY) for call in (earlier, later)]
+    responses = [Response(call.number, between, Done(changed=True), IDENTITY, LATEST) for call in (earlier, later)]
     client.protocol.receive(client.protocol.target, encode_packet(responses), client.now_ms)
     for outcome in (first, second):
         assert isinstance(outcome.value, Unavailable), outcome
@@ -356,7 +320,6 @@ def test_no_lease_outlives_its_cluster_on_any_network(seed: int) -> None:
         return (1.0,) if draw < 0.7 else (rng.random() * 1_500,) if draw < 0.9 else (1.0, rng.random() * 3_000)
 
     clients = [world.client(session_timeout_ms=rng.choice([2_000, 60_000])) for _ in range(3)]
-    nameless = rng.randrange(12)  # two clusters without identity differ only in their clocks
     for number in range(6):
         world.delivery = delivery
         for _ in range(rng.randrange(1, 6)):
@@ -367,9 +330,7 @@ def test_no_lease_outlives_its_cluster_on_any_network(seed: int) -> None:
             world.run(rng.random() * 2_000)
         now_ms = world.service.clock_ms(world.now)
         clock_ms = rng.choice([0, rng.randrange(now_ms + 1), now_ms + 10**6])
-        if number - 1 == nameless:  # a similar clock would look like an upgrade of the same cluster
-            clock_ms = now_ms + 10**6
-        world.replace(clock_ms, 0 if number == nameless else OTHER + number)
+        world.replace(clock_ms, OTHER + number)
         world.run(rng.random() * 500)
     world.heal()
     world.run(20_000)

@@ -1,14 +1,10 @@
 """Many large results of `once` on a slow link cost neither a lease nor a mark (P15)."""
 
-from dataclasses import replace
-
 import pytest
 
-from lessor.client.errors import ClusterTooOld
 from lessor.client.shared.completion import Completion
 from lessor.client.shared.stored_results import encode_result, fetch_result
 from lessor.core import limits
-from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import ReadResult
 
@@ -73,14 +69,3 @@ def test_a_result_that_finds_no_room_is_reported(monkeypatch, caplog):
     completion.stop_waiting()
     assert f"its result is not stored: {completion.result_problem}: " in caplog.text
     assert finished(world, fetch(client)).value.size == 0
-
-
-def test_a_cluster_that_turns_out_to_be_too_old_still_gets_the_mark():
-    world = World(version=versions.STORED_RESULTS - 1)
-    leader, client = world.service.gateways[1], world.client()
-    leader.summary = replace(leader.summary, term=world.service.ballot)  # it has applied the whole log
-    assert isinstance(finished(world, fetch(client)).value, ClusterTooOld)
-    lease = finished(world, ask(client, once("e"))).lease
-    world.finish(client.release(lease))  # as when its own cluster has been replaced
-    assert finished(world, complete(client, lease)).value.result_problem
-    assert world.service.kinds.count("marked") == 1

@@ -7,17 +7,13 @@ import pytest
 
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import Loss
-from lessor.core.wire import versions
-from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import Release, Renew, Transact
-from lessor.core.wire.requests import Rejected, Request
 from lessor.core.wire.results import NotHeld, Released, Renewed, Transacted
 
-from ...support.fake_service import FakeClient, Outcome, World, delivered
+from ...support.fake_service import FakeClient, World, delivered
 from ..fake_clients import disconnect, finished, resume
 
 TTL_MS = 15_000
-VERSION_4 = versions.HOLDER_IDENTITY - 1
 
 
 def dispatch(client: FakeClient, operation: Any) -> Any:
@@ -33,9 +29,8 @@ def superseded(**terms: Any) -> tuple[World, FakeClient, LeaseRecord, LeaseRecor
     return world, owner, lease, resume(successor, lease)
 
 
-@pytest.mark.parametrize("version", [VERSION_4, versions.LATEST])
-def test_every_lease_that_outlived_its_session_is_lost_after_a_takeover(version: int) -> None:
-    world = World(version=version)
+def test_every_lease_that_outlived_its_session_is_lost_after_a_takeover() -> None:
+    world = World()
     owner, successor = world.client(session_timeout_ms=1_000), world.client()
     leases = [finished(world, owner.acquire(f"shard-{index}", TTL_MS)).lease for index in range(60)]
     disconnect(world, owner)
@@ -107,46 +102,3 @@ def test_release_by_token_ends_the_successors_lease() -> None:
     world.broken.add(lease.token)
     assert dispatch(owner, Release(lease.token)) == Released()
     assert not world.claims()
-
-
-def test_a_node_that_cannot_decode_the_holder_gets_the_token_alone() -> None:
-    world = World()
-    client = world.client()
-    lease = finished(world, client.acquire("x", TTL_MS)).lease
-
-    def reject_new_fields(_: int, request: Request) -> Rejected | None:
-        return Rejected(request.number, "wrong number of fields") if getattr(request.operation, "session", 0) else None
-
-    world.service.reply = reject_new_fields
-    assert isinstance(finished(world, client.renew(lease)).value, Renewed)
-    assert finished(world, client.release(lease)).value == Released()
-
-
-@pytest.mark.parametrize("action", [FakeClient.renew, FakeClient.release])
-def test_the_leader_learns_the_holder_even_if_an_older_node_was_tried_first(action: Callable[..., Outcome]) -> None:
-    world, owner, lease, taken = superseded(auto_renew=False)
-    world.elect(2, notify=False)
-
-    def reject_new_fields(node: int, request: Request) -> Rejected | None:
-        is_unreadable = node == 1 and getattr(request.operation, "session", 0)
-        return Rejected(request.number, "wrong number of fields") if is_unreadable else None
-
-    world.set_known_leader(1, 2)
-    world.service.reply = reject_new_fields
-    world.finish(action(owner, lease))
-    assert lease.has_ended
-    assert [claim.token for claim in world.claims()] == [taken.token]
-
-
-def test_a_version_4_log_never_contains_the_holder() -> None:
-    world = World(version=VERSION_4)
-    client = world.client()
-    lease = finished(world, client.acquire("x", TTL_MS)).lease
-    client.protocol._requests.version = versions.LATEST
-    world.service.commits_stalled = True
-    client.renew(lease)
-    world.run(500)
-    assert not world.service.pending
-    client.protocol._requests.version = VERSION_4
-    world.until(lambda: world.service.pending)
-    assert decode(world.service.pending[0]).operation == Renew(lease.token, 0)

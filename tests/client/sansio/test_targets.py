@@ -23,7 +23,9 @@ def world_behind_ports(leader: int) -> World:
     """Return a world whose nodes name addresses that no client can reach."""
     world = World(leader=leader)
     for node in world.service.gateways:
+        summary = world.service.gateways[node].summary
         world.service.gateways[node] = Gateway(NodeSettings(node, "fake", "0", INSIDE))
+        world.service.gateways[node].summary = summary
         world.set_known_leader(node, leader)
     return world
 

@@ -1,7 +1,5 @@
 """An idle client learns that its cluster accepts death reports, whenever that begins."""
 
-from dataclasses import replace
-
 from lessor.client.sansio.extensions.cluster_checks import CHECK_MS, ClusterChecks
 from lessor.client.sansio.extensions.deaths import DeathReporter
 from lessor.client.shared.engine import progress_log
@@ -9,9 +7,10 @@ from lessor.core.wire import versions
 from lessor.core.wire.commands import Ping, Validate
 
 from ....support.fake_service import World
+from ..previous_nodes import PreviousNodes
 
 
-def start(world):
+def start(world, *, waits=True):
     client = world.client()
     checks, turn = ClusterChecks(client.protocol), client.turn
 
@@ -21,7 +20,7 @@ def start(world):
 
     client.turn = update_and_turn
     client.turn()
-    world.until(lambda: client.protocol.state_version)
+    world.until(lambda: client.protocol.state_version or not waits)
     return client, DeathReporter(client.protocol)
 
 
@@ -30,12 +29,12 @@ def count_checks(world):
     return operations.count(Validate(1))
 
 
-def test_it_notices_an_upgrade():
-    _, reporter = start(world := World(version=versions.DEATH_REPORTS - 1))
+def test_it_reports_nothing_until_the_cluster_has_reached_the_baseline():
+    PreviousNodes(world := World(version=versions.BASELINE - 1))
+    _, reporter = start(world, waits=False)
     world.run(3 * CHECK_MS)
     assert not reporter.cluster
-    for gateway in world.service.gateways.values():
-        gateway.summary = replace(gateway.summary, version=versions.DEATH_REPORTS)
+    world.service.state.header.version = versions.BASELINE
     world.until(lambda: reporter.cluster, within_ms=2 * CHECK_MS)
 
 

@@ -71,13 +71,6 @@ def test_each_session_is_bound_once(world):
     assert sum(isinstance(operation, BindSession) for operation in sent) == 2
 
 
-def test_older_nodes_delay_no_claim():
-    world = World(version=10)
-    reporter = DeathReporter((client := world.client()).protocol)
-    world.finish(client.acquire(), within_ms=500)
-    assert reporter.cluster == 0
-
-
 def test_the_file_of_another_keys_client_is_left_for_that_key(world):
     client, reporter = start(world, None)
     with mock.patch.object(Deaths, "report", return_value=DeathsReported((0,), is_complete=True)):
