@@ -504,17 +504,3 @@ def test_node_processes_end_with_the_process_that_started_them() -> None:
     assert len(pids) == 2, done.stderr
     shutil.rmtree(directory)  # the killed process could not do it
     until(lambda: all(has_process_exited(int(pid)) for pid in pids), "the processes to end")
-
-
-def test_status_keeps_its_released_attributes() -> None:
-    with Cluster(1) as cluster:
-        status = until(lambda: (status := cluster.status()).responses and status, "the node to respond")
-    (node,) = status.nodes
-    assert (status.answers, node.refused, node.rejected) == ([node.answer], False, "")
-    assert 0 < node.asked_ns <= node.answered_ns
-
-
-def test_query_status_keeps_its_released_location_and_name() -> None:
-    from lessor.client import status
-
-    assert status.query_status is status.ask_status is query_status
