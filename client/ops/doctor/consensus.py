@@ -6,6 +6,7 @@ from ....core import limits
 from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
 from ....core.endpoints import parse
 from ....core.wire.requests import MemberStatus
+from ....core.wire.versions import BASELINE
 from ..formatting import format_duration
 from .addresses import check_misplaced_nodes, is_cut_off
 from .model import GOOD, Finding, ProbedCluster, format_nodes
@@ -73,15 +74,15 @@ def check_releases(cluster: ProbedCluster) -> list[Finding]:
     nodes_by_release: dict[str, list[int]] = {}
     for node_id, status in statuses.items():
         nodes_by_release.setdefault(status.version, []).append(node_id)
-        if not status.members:
-            text = (
-                f"node {node_id} is running release {status.version}, which does not report its peers, disk or clocks"
-            )
-            findings.append(Finding(WARNING, "releases", text, "upgrade it", node_id))
     if len(nodes_by_release) > 1:
         details = "; ".join(f"{format_nodes(nodes)}: {release}" for release, nodes in nodes_by_release.items())
         text = f"the nodes are running different releases ({details})"
         findings.append(Finding(WARNING, "releases", text, "finish the upgrade"))
+    version = max([status.state_version for status in statuses.values()], default=BASELINE)
+    if version < BASELINE and any(status.role == "leader" for status in statuses.values()):
+        text = f"the cluster is at state version {version}, so it serves no client of this release"
+        remedy = f"start or upgrade every member, until `lessor status` shows state version {BASELINE} or later"
+        findings.append(Finding(FAULT, "releases", text, remedy))
     if findings or not statuses:
         return findings
     (release,) = nodes_by_release

@@ -108,7 +108,7 @@ class ProbedCluster:
         }
         groups: dict[str | int, list[NodeStatus]] = {}
         for node, status in responses:
-            # A node reports no identity if it is running version 0.1.0 or has not caught up yet. In that case,
+            # A node reports no identity while its state is at version 1, as before it has caught up. In that case,
             # fall back to the cluster name.
             key = status.identity or identity_by_name.get(status.cluster, status.cluster)
             groups.setdefault(key, []).append(node)
@@ -130,7 +130,7 @@ class ProbedCluster:
 
     @cached_property
     def members(self) -> dict[int, str]:
-        """The address of each member by node ID. Empty if every responding node is running version 0.1.0."""
+        """The address of each member by node ID. Empty if no node responded."""
         if not self._responses:
             return {}
         return {member.node: member.endpoint for member in newest_status(self._responses).members}
