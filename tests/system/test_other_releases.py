@@ -86,7 +86,7 @@ def endpoints():
 def test_a_client_below_the_baseline_gets_one_refusal(release, endpoints, tmp_path):
     environment = install_release(release, tmp_path) | {"LESSOR_ENDPOINTS": endpoints, "LESSOR_REQUEST_TIMEOUT": "60"}
     done = run_python(environment, "-m", "lessor", "lock", "job", "--", "echo", "ran")  # it would wait without limit
-    assert (done.returncode, done.stdout) == (exit_codes.UNAVAILABLE, "")
+    assert (done.returncode, done.stdout) == (exit_codes.USAGE, "")
     (message,) = without_progress(done.stderr).splitlines()
     assert CLIENT_TOO_OLD in message
     assert "upgrade" in message

@@ -9,7 +9,7 @@ from lessor.core.gateway.clients import CLIENT_TOO_OLD
 from lessor.core.wire import versions
 from lessor.core.wire.commands import KeepAlive, OpenSession, Ping, ReadEvents, Release
 from lessor.core.wire.messages import Applied, Leadership, Summary
-from lessor.core.wire.requests import Announce, Busy, Notice, Rejected, Response
+from lessor.core.wire.requests import Announce, Busy, Notice, Rejected, Response, StatusRequest
 from lessor.core.wire.results import Released
 from lessor.core.wire.traits import NEEDS_UPGRADE
 
@@ -76,6 +76,8 @@ def test_any_node_tells_an_outdated_client_to_upgrade(leader):
     for operation in REQUESTS:
         if type(operation) is not ReadEvents:
             assert node.send_requests(request(1, operation=operation)) == [(ALICE, Rejected(0, CLIENT_TOO_OLD))]
+    assert node.send_requests(OPEN) == [(ALICE, Rejected(1, CLIENT_TOO_OLD))]
+    assert node.step(ClientMessage(ALICE, StatusRequest(2))) == [(ALICE, Rejected(2, CLIENT_TOO_OLD))]
     assert not node.submitted
 
 
