@@ -23,6 +23,8 @@ The command waits until all members are running, can reach each other and have m
 leader is elected. It succeeds if the cluster already exists. Run it once, by hand: if every deployment ran it, a
 cluster that had lost all its data would start again, and grant locks that are still held.
 
+Fencing tokens start at the number of microseconds since 1970, so that they exceed those of any earlier cluster.
+
 On a single server that has lost its data, old clients may still hold its locks. Restore a backup instead, or first wait
 until the longest TTL has passed since the old server stopped.
 
@@ -31,7 +33,7 @@ node lists only itself and the existing cluster cannot reach it, this command wo
 """
 EXAMPLES: Final = """
 lessor init --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411
-lessor init --tokens-above 5000000           start above the fencing tokens of a previous system
+lessor init --tokens-above 4000000000000000    start above the fencing tokens of a previous system
 """
 
 

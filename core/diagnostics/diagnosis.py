@@ -47,8 +47,7 @@ RIVAL_CLUSTER_HINT: Final = (
 )
 
 _LOST_DATA_HINT: Final = (
-    "If a whole cluster has lost its data, restore a backup instead: a new one would grant locks that are still held, "
-    "and reuse tokens"
+    "If a whole cluster has lost its data, restore a backup instead: a new one would grant locks that are still held"
 )
 
 EMPTY_SERVER: Final = ConditionKind.WAITING_FOR_INIT.create(

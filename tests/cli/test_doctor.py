@@ -15,7 +15,7 @@ from lessor.cli import exit_codes
 from lessor.cli.commands.status import explain_unhealthy
 from lessor.client.ops.doctor import consensus
 from lessor.client.ops.doctor.findings import run_checks
-from lessor.client.ops.doctor.model import GOOD, Finding, ProbeResult
+from lessor.client.ops.doctor.model import ADVISORY_CHECKS, GOOD, Finding, ProbeResult
 from lessor.client.ops.status import CLOSED_ERROR, UNREACHABLE_ERROR, ClusterStatus, Failure, NodeStatus, query_status
 from lessor.client.sansio.work.job_record import JobRecord
 from lessor.client.sansio.work.jobs import JobStatus
@@ -421,6 +421,15 @@ def test_if_all_clocks_differ_in_the_same_way_the_clock_of_this_machine_is_wrong
     result = probe(status(1), status(2), status(3))
     result = dataclasses.replace(result, wall_ns=result.wall_ns + 5 * SECOND_NS)
     expect_problem(result, WARNING, "clocks", "the wall clock of this machine is 5.0s fast")
+
+
+def test_tokens_that_are_ahead_of_the_clock_call_for_a_new_backup() -> None:
+    now = COUNTERS["wall_clock_ms"] * limits.RESTORE_COUNTER_PER_MS
+    for last_token in (5, now + 500_000, 2**60):  # small, from a correct clock, and from --tokens-above
+        assert not problems(probe(*[status(node, last_token=last_token) for node in ENDPOINTS]))
+    ahead = probe(*[status(node, last_token=now + 3_600 * 10**6) for node in ENDPOINTS])
+    finding = expect_problem(ahead, WARNING, "tokens", "1h00m ahead", "take a new backup")
+    assert finding.check in ADVISORY_CHECKS, "nothing that the operator does can end the warning"
 
 
 def test_slow_responses_are_not_used_to_check_clocks() -> None:
