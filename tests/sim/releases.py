@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from lessor.client.sansio.calls import ResultCallback
+from lessor.client.sansio.calls import Call, ResultCallback
 from lessor.client.sansio.records import LeaseRecord
 from lessor.core.errors import LessorError, Malformed
 from lessor.core.wire.commands import Break, Complete, DeleteSemaphore, DropNamespace, Operation, Release, Transact
@@ -29,8 +29,13 @@ class ReleaseHistory:
     expires_at_ms: int  # on the lease clock, as far as the holder knew
     was_in_doubt: bool
     sessions: dict[int, None] = field(default_factory=dict)  # those in which a copy was sent, in order
-    number: int = 0  # of the latest copy
+    call: Call | None = None  # the client may send other releases of the same token, which are its rivals
     notices: list[str] = field(default_factory=list)  # the causes in the notices of its end that the client has read
+
+    @property
+    def number(self) -> int:
+        """The number of the latest copy, or 0."""
+        return self.call.number if self.call else 0
 
 
 class Releases:
@@ -46,6 +51,9 @@ class Releases:
         self._leases = client.protocol._leases
         self._release = self._leases.release
         vars(self._leases)["release"] = self._observe_release
+        self._call = client.protocol._session.call
+        vars(client.protocol._session)["call"] = self._observe_call
+        self._last_call: Call | None = None
 
     def is_own(self, attachment: Attachment | None) -> bool:
         """Return whether this process has sent requests under an attachment. A new cluster reuses the numbers."""
@@ -61,8 +69,9 @@ class Releases:
         self._last_used_us[requests.session, requests.attach] = self._client.world.now_us
         for message in self._decode_if_pending(frame):
             is_release = isinstance(message, Request) and isinstance(message.operation, Release | Complete)
-            if is_release and (release := self._pending.get(message.operation.token)):
-                release.sessions[message.session], release.number = None, message.number
+            release = self._pending.get(message.operation.token) if is_release else None
+            if release and release.number == message.number:
+                release.sessions[message.session] = None
 
     def on_received(self, frame: bytes) -> None:
         cluster = self._client.protocol._requests.tracker.cluster
@@ -81,6 +90,10 @@ class Releases:
             return decode_packet(frame) if self._pending else []
         except Malformed:
             return []
+
+    def _observe_call(self, operation: Operation, **options: Any) -> Call:
+        self._last_call = self._call(operation, **options)
+        return self._last_call
 
     def _observe_request(self, operation: Operation, *, on_done: ResultCallback, **options: Any) -> None:
         def done(outcome: Any) -> None:
@@ -123,3 +136,4 @@ class Releases:
             on_done(outcome)
 
         self._release(record, on_done=done, **options)
+        release.call = self._last_call

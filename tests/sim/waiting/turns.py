@@ -335,6 +335,7 @@ class Turns:
                 self._graces_due[session], self.grace_ends_ms[session] = ends_ms, 0
                 self.work += 1
                 self._visit(waiters := self._list_waiters(session))
+                self.work += sum(self._count_below(each) // limits.LOOKUPS_PER_WORK for each in waiters)
                 pools = {tuple(list_names(each.request)) for each in waiters if isinstance(each.request, ClaimAny)}
                 self.work += sum(len(pool) // limits.LOOKUPS_PER_WORK for pool in pools)
 
@@ -349,6 +350,20 @@ class Turns:
         self.visited += waiters
         lookups = sum(getattr(waiter.request, "count", len(waiter.request.resources)) for waiter in waiters)
         self.work += lookups // limits.LOOKUPS_PER_WORK
+
+    def _count_below(self, absent: Waiter) -> int:
+        """Count the waiters for locks below each name of an absent waiter. Any may be next, so each is a lookup."""
+        requests = [
+            request
+            for waiter in self.waiters.values()
+            if (request := waiter.request).namespace == absent.request.namespace
+            and not (isinstance(request, ClaimAny) or wants_permit(request))
+        ]
+        return sum(
+            any(len(other.path) > len(path) and other.path[: len(path)] == path for other in request.resources)
+            for _, path in (() if wants_permit(absent.request) else list_names(absent.request))
+            for request in requests
+        )
 
     def _list_waiters(self, session: int) -> list[Waiter]:
         return [waiter for waiter in self.waiters.values() if waiter.session == session]
