@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Final
 
 from lessor.core.effects import Role
-from lessor.core.wire import versions
 from lessor.core.wire.requests import ChangeKind
 
 from .checkers.admission import BEHIND_MS_MAX
@@ -45,7 +44,6 @@ class AdmissionPhase(HealthyPhase):
 
     def run(self) -> None:
         world, changes = self.world, self.world.member_changes
-        self._wait("the members can change", lambda: world.referee.state.header.version == versions.LATEST)
         world.count_fault("a node that catches up under steady traffic")
         node = world.rng.choice([node for node in world.nodes.values() if not node.is_leader])
         if world.options.admission == RETURN:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import ClaimRecord, Sweep
-from lessor.core.wire import causes, versions
+from lessor.core.wire import causes
 from lessor.core.wire.events import Event
 
 from .waiting.pool_work import PoolWork
@@ -131,7 +131,7 @@ class Backlog:
                 + len(self._delays.keys() - delays.keys())
                 + len(claims) // limits.CLAIMS_SCANNED_PER_WORK
             )
-            self.is_exhausted = state.header.version >= versions.BOUNDED_WORK and self.work >= limits.ENTRY_WORK_MAX
+            self.is_exhausted = self.work >= limits.ENTRY_WORK_MAX
         self._sessions = {number: claim.session for number, claim in claims.items() if claim.session}
         self._waiting = {number: None for number, claim in claims.items() if not claim.token}
         self._delays = delays

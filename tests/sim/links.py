@@ -10,14 +10,7 @@ from lessor.core.effects import Role
 from lessor.core.paxos.bootstrap import Bootstrapper
 from lessor.core.paxos.peer_policy import JOINING, Origin, PeerPolicy, SenderKind
 from lessor.core.paxos.rollback import UNKNOWN_POSITION, PeerJournals
-from lessor.core.wire.messages import (
-    InboundPositionQuery,
-    JournalPosition,
-    PeerHello,
-    PositionQuery,
-    SupportedVersion,
-    VersionQuery,
-)
+from lessor.core.wire.messages import InboundPositionQuery, JournalPosition, PeerHello, PositionQuery
 
 from .clock import MS
 
@@ -70,8 +63,6 @@ class SimLinks:
         other = world.hosts.get(endpoint)
         if other is None or role in node.blocked_outbound or node.isolated or other.isolated:
             return
-        if node.downgraded_since_us is not None:
-            messages = [message for message in messages if type(message) is not SupportedVersion]
         incarnation = 0 if node.joined and not policy.bound_cluster else node.incarnation
         same_members = node.endpoints.keys() == other.endpoints.keys()
         epoch, addresses = policy.membership.epoch, policy.addresses if greeting else ()
@@ -95,8 +86,6 @@ class SimLinks:
     def read(self, header: Header, messages: Sequence[Any]) -> list[Any]:
         """Return the messages of a packet that the peer policy allows."""
         node, origin = self.node, header.origin
-        if node.downgraded_since_us is not None:
-            messages = [message for message in messages if type(message) is not VersionQuery]
         later_epoch = header.greeting and self.policy.receive_hello(origin, header.greeting)
         verdict = self.policy.classify(origin)
         if verdict is SenderKind.FIRST_CONTACT:

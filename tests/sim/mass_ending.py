@@ -5,7 +5,6 @@ Among random faults, a backlog lasts for a few slots, and seldom meets a snapsho
 
 from typing import Final
 
-from lessor.core.wire import versions
 from lessor.core.wire.requests import ChangeKind
 
 from .backlog import has_backlog
@@ -35,7 +34,6 @@ class MassEndingPhase(HealthyPhase):
     def run(self) -> None:
         world, options = self.world, self.world.options
         state = world.referee.state
-        self._wait("work is bounded", lambda: state.header.version >= versions.BOUNDED_WORK)
         holder = self._start_loader()
         for _ in range(SLOTS * max(1, options.entry_work)):
             holder.acquire(0, TTL_MS if options.mass_ending == EXPIRY else 0)

@@ -94,7 +94,9 @@ class MemberChanges:
         kinds = [ChangeKind.REPLACE, ChangeKind.REPLACE, ChangeKind.REMOVE] * bool(others)
         kind = rng.choice(kinds + [ChangeKind.ADD] * (len(world.nodes) < MAX_NODES))
         target = rng.choice(others) if kind is not ChangeKind.ADD else None
-        if any(not node.up or node.acceptor.epoch != self.epoch for node in world.nodes.values() if node is not target):
+        excused = target, None if self.epoch else world.late_founder.absent
+        awaited = [node for node in world.nodes.values() if node not in excused]
+        if any(not node.up or node.acceptor.epoch != self.epoch for node in awaited):
             return
         world.count_fault(f"asked to {kind.name.lower()} a node")
         timeout_ms = rng.choice(COMMAND_TIMEOUTS_MS)

@@ -29,6 +29,7 @@ from .disk import Disk, DiskFailed
 from .fuzzer import PeerIngress
 from .learner import WatchedLearner
 from .links import Header, SimLinks
+from .previous_release import PreviousProposer
 
 if TYPE_CHECKING:
     from .world import World
@@ -98,7 +99,7 @@ class Node:
         self.roster: dict[int, int] = {}
         self.stray = False  # belongs to (or would found) a cluster that the checkers do not follow
         self.past_endpoints: dict[str, None] = {}
-        self.downgraded_since_us: int | None = None  # set while it runs an older release
+        self.downgraded_since_us: int | None = None  # set while it runs the previous release
         self.retired = False  # has yielded to an older cluster and refuses to start
         self.isolated = False  # exchanges no packets with other nodes
         self.lost_types: tuple[type, ...] = ()  # messages from peers that never arrive
@@ -185,7 +186,8 @@ class Node:
         )
         acceptor = self.disk.acceptor(self.number, members, state, links.journals, world.random())
         version = state.header.version
-        proposer = Proposer(self.number, members, acceptor.promised, state.applied_upto, version, self.incarnation)
+        kind = Proposer if self.downgraded_since_us is None else PreviousProposer
+        proposer = kind(self.number, members, acceptor.promised, state.applied_upto, version, self.incarnation)
         gateway = Gateway(settings, links.policy, links.founding)
         gateway.step(learner.summary())
         gateway.step(learner.membership)

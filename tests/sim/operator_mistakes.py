@@ -78,6 +78,8 @@ class OperatorMistakes:
             self._change_members,
             *(mistake for mistake in optional if rng.random() < 0.5),
         ]
+        if world.options.late_founder:
+            self.mistakes += [self._wipe_before_founder_starts] * 2
         if founding == INIT:
             world.call_at(0, self._init_until_founded)
         elif founding == RESTORE:
@@ -86,7 +88,7 @@ class OperatorMistakes:
             self.founded(state)
             for node in world.nodes.values():
                 node.disk = make_disk(state)
-        elif self._roll_back in self.mistakes:
+        if self._roll_back in self.mistakes:
             self._pick_member().downgraded_since_us = 0
         if founding != INIT and len(world.nodes) >= 3 and rng.random() < 0.4:
             self.lost = self._pick_member()
@@ -167,17 +169,29 @@ class OperatorMistakes:
             wrong.joined = rng.random() < 0.5
         world.deploy(wrong)
 
+    def _wipe_before_founder_starts(self) -> None:
+        """Restart a member that has served clients on an empty directory, with `--join` as the manual demands."""
+        world, member = self.world, self._pick_member()
+        has_served = world.referee.state.header.last_session > 0
+        if world.late_founder.absent in (None, member) or self.lost or self.changes.epoch or not has_served:
+            return
+        world.count_fault("a wrong directory: with --join")
+        world.mark("a directory lost while a founder is absent")
+        self.lost = member
+        world.undeploy(member)
+        world.deploy(self._new_empty_node(member, joined=True))
+
     def _new_empty_node(self, member: Node, *, joined: bool) -> Node:
         node = self.changes.new_node(member.number, member.endpoint, joined=joined)
         node.stray = not joined
         return node
 
     def _roll_back(self) -> None:
-        """Before the upgrade, start one member with an older release, and the others with this one."""
+        """Before the upgrade, start one member with the previous release, and the others with this one."""
         world, older = self.world, self._pick_member()
         if world.referee.state.header.version == versions.LATEST:
             return
-        world.count_fault("a node with an older release")
+        world.count_fault("a node with the previous release")
         for node in self._intact_members():
             if (node is older) != (node.downgraded_since_us is not None):
                 world.undeploy(node)

@@ -13,7 +13,7 @@ from .world import ShellWorld
 
 __all__ = ["ALL", "MUTANTS", "Stats", "Verdict", "command", "run_seed", "run_seeds", "until"]
 
-MUTANT_DEFAULTS = dict.fromkeys(("entry_work", "command_work", "burst", "marks", "session_dir"), 0)
+MUTANT_DEFAULTS = dict.fromkeys(("entry_work", "command_work", "burst", "marks", "session_dir", "late_founder"), 0)
 """Options that are off when searching for a mutant, unless the mutant enables them."""
 
 

@@ -57,6 +57,7 @@ from .p11_hostile_input import HostileInput
 from .p12_progress import MajorityProgress
 from .p13_expiry import BoundedExpiry
 from .slow_idle import NothingRefused
+from .state_versions import StateVersions
 from .transfers import TransferCost
 
 FULL_MODEL: tuple[type[Checker], ...] = (
@@ -129,6 +130,7 @@ ALL: tuple[type[Checker], ...] = (
     FloodIsolation,
     NothingRefused,
     OperatorSafety,
+    StateVersions,
     AbsentWaiters,
     DisturbedWaiters,
     PoolGrants,

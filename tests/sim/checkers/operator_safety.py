@@ -67,7 +67,7 @@ class OperatorSafety(Checker):
         raise self.fail(f"nobody has requested this change, or its node was never at that address: {entry}")
 
     def proposer_sends(self, node: "Node", sends: Sequence[Send]) -> None:
-        """The version must not be raised if a member has run an older release since before the leader's query."""
+        """The version must not be raised if a member has run the previous release since before the leader's query."""
         proposer, world = node.proposer, self.world
         if proposer.version == versions.LATEST or not world.options.careless or not node.is_leader:
             return
@@ -76,5 +76,5 @@ class OperatorSafety(Checker):
         if proposer.term.version_upgrade._proposed == versions.LATEST:
             queried_us = self.first_query_us.get(proposer.ballot, world.now_us)
             for peer in world.member_changes.epochs[proposer.epoch]:
-                if peer is not node and peer.downgraded_since_us is not None and peer.downgraded_since_us < queried_us:
+                if peer.downgraded_since_us is not None and peer.downgraded_since_us < queried_us:
                     raise self.fail(f"node {node.number} raises the version while node {peer.number} cannot read it")

@@ -55,7 +55,7 @@ class FreedLeases(Checker):
         attached = {event.session: event.revision for event in outcome.events if event.kind == "session_attached"}
         for session in attached:
             self.bound.pop(session, None)
-        for command, result, start, _ in world.referee.executions:
+        for command, result, start, *_ in world.referee.executions:
             if isinstance(command.operation, ReportDeaths) and isinstance(result, DeathsReported):
                 self.reported |= {world.directory.process_of[secret]: None for secret in command.operation.secrets}
             elif isinstance(command.operation, BindSession) and isinstance(result, Done):

@@ -2,7 +2,6 @@
 
 from typing import TYPE_CHECKING
 
-from lessor.core.wire import versions
 from lessor.core.wire.commands import EndSession
 
 if TYPE_CHECKING:
@@ -10,13 +9,10 @@ if TYPE_CHECKING:
 
 
 def maybe_end_session(program: "FullModelApplication") -> bool:
-    """Randomly end another application's session, and return whether that happened.
-
-    Never happens in state version 1, where ending a session skips the lock delay and so violates exclusion.
-    """
+    """Randomly end another application's session, and return whether that happened."""
     world = program.world
     sessions = [session for session in program.shared.session_files if session != program.saved_session]
-    if world.referee.state.header.version < versions.END_SESSION_BREAKS_LEASES or not sessions or world.random() < 0.7:
+    if not sessions or world.random() < 0.7:
         return False
     world.mark("a session ended by an operator")
     program._request("end_session", EndSession(world.rng.choice(sessions[-4:])))

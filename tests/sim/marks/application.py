@@ -7,7 +7,7 @@ from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseTerms
 from lessor.client.shared import stored_results
 from lessor.client.shared.periods import Period, find_period
 from lessor.core import limits
-from lessor.core.wire import causes, versions
+from lessor.core.wire import causes
 from lessor.core.wire.commands import (
     FOREVER,
     Claim,
@@ -169,7 +169,7 @@ class MarkApplication(Application):
                 op.succeeded_us = self.world.now_us
             is_skipped = isinstance(outcome, ClaimStatus) and outcome.cause == causes.ALREADY_MARKED
             self._end(op, outcome, Verdict.NOT_DONE if is_skipped or isinstance(outcome, Denied | Throttled) else None)
-            if is_skipped and self.client.protocol.state_version >= versions.STORED_RESULTS:
+            if is_skipped:
                 self._later(self.world.options.hold_ms * (op.number % 2), self._replay, op.name)
 
     def _leave_unused(self, op: Op, acquire: Acquire, session: int) -> None:
@@ -194,9 +194,8 @@ class MarkApplication(Application):
             return  # the work has failed
         op.succeeded_us, lease.is_done = self.world.now_us, True
         protocol = self.client.protocol
-        if protocol.state_version >= versions.STORED_RESULTS:
-            lease.fingerprint, lease.result = choose_fingerprint(op), choose_result(op)
-            self._later(self.world.options.hold_ms, self._replay, op.name)  # real duplicates are too rare
+        lease.fingerprint, lease.result = choose_fingerprint(op), choose_result(op)
+        self._later(self.world.options.hold_ms, self._replay, op.name)  # real duplicates are too rare
 
         def mark_late(outcome: Any) -> None:
             if isinstance(outcome, NotHeld) and lease.result:

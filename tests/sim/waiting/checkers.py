@@ -35,7 +35,7 @@ class AbsentWaiters(Checker):
         actual, expected = sorted(state.claims.passed_over.claims), sorted(filter(turns.is_passed_over, turns.waiters))
         if actual != expected:
             raise self.fail(f"after slot {slot}, claims {actual} are passed over instead of {expected}")
-        for command, _, start, end in self.world.referee.executions:
+        for command, _, start, end, _ in self.world.referee.executions:
             if isinstance(command.operation, ReportDisconnects):
                 if end > start:
                     raise self.fail(f"{command.operation} has caused events")

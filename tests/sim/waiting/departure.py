@@ -5,7 +5,6 @@ Only what the clients see is reported, so this covers the client, the gateway an
 
 from typing import Final
 
-from lessor.core.wire import versions
 from lessor.core.wire.commands import FOREVER, Claim, ClaimAny
 from lessor.core.wire.resources import Resource
 
@@ -35,7 +34,6 @@ class DeparturePhase(HealthyPhase):
     def run(self) -> None:
         world, kind = self.world, self.world.options.departure
         world.count_fault("a waiter disturbed before its turn")
-        self._wait("the cluster has upgraded", lambda: world.referee.state.header.version >= versions.ABSENCES)
         first, second = self._start_loader(), self._start_loader()
         holder = first if kind in (KILLED_HOLDER, SILENT_HOLDER, EXPIRY) else self.loader
         held = self._enqueue(holder, SHORT_TTL_MS)

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
-from lessor.core.wire import causes, versions
+from lessor.core.wire import causes
 from lessor.core.wire.commands import (
     FOREVER,
     PING_FIELD_COUNT,
@@ -23,7 +23,6 @@ from lessor.core.wire.commands import (
     ClaimRequest,
     Command,
     ReportDisconnects,
-    Upgrade,
 )
 from lessor.core.wire.events import Event
 from lessor.core.wire.resources import Mode
@@ -41,12 +40,13 @@ DEADLINE_CAUSES: Final = (causes.EXPIRED, causes.HELD_TOO_LONG, causes.UNPINNED)
 
 
 class Execution(NamedTuple):
-    """A command, with the revisions just before and after it."""
+    """A command, with the revisions just before and after it, and the state version that it found."""
 
     command: Command
     result: Any
     start: int
     end: int
+    version: int
 
 
 @contextmanager
@@ -55,9 +55,9 @@ def record_executions(state: StateMachine) -> Iterator[list[Execution]]:
     executions, execute = [], state._execute
 
     def observe(command: Command, responding: bool) -> Any:  # noqa: FBT001
-        start = state.revision
+        start, version = state.revision, state.header.version
         result = execute(command, responding)
-        executions.append(Execution(command, result, start, state.revision))
+        executions.append(Execution(command, result, start, state.revision, version))
         return result
 
     state._execute = observe
@@ -108,7 +108,7 @@ class Turns:
         self.waiters: dict[int, Waiter] = {}
         self.grace_ends_ms: dict[int, int] = {}  # by unresponsive session; 0 once it is absent
         self._permits: dict[int, Permit] = {}
-        self._version = self._clock_ms = 0
+        self._clock_ms = 0
         self._begin_slot()
 
     def _begin_slot(self) -> None:
@@ -209,7 +209,7 @@ class Turns:
 
     def settle(self, state: StateMachine, *, is_exhausted: bool) -> None:
         """Finish a slot. If its budget was exhausted, let the steps that it has not taken remain due."""
-        self._version, self._is_exhausted = state.header.version, is_exhausted
+        self._is_exhausted = is_exhausted
         for number, ends_ms in list(self._graces_due.items())[1:] if is_exhausted else ():  # the first always ends
             if (session := state.open_sessions.get(number)) and session.record.grace_ends_ms:
                 self.grace_ends_ms[number] = self._graces_left[number] = ends_ms
@@ -236,9 +236,7 @@ class Turns:
             self._follow_event(event, operation)
         for session in heard:
             self._on_heard(session)
-        if isinstance(operation, Upgrade):
-            self._version = max(self._version, operation.version)
-        elif isinstance(operation, ReportDisconnects):
+        if isinstance(operation, ReportDisconnects):
             for session in operation.sessions:
                 self._suspect(session, "a waiter whose connection has closed")
         elif isinstance(result, Throttled):
@@ -312,7 +310,7 @@ class Turns:
             self.work += len(waiter.request.resources) // limits.LOOKUPS_PER_WORK
 
     def _review_hopes(self, *, may_revive: bool = False) -> None:
-        for waiter in self.waiters.values() if self._version >= versions.HOPELESS_PERMITS else ():
+        for waiter in self.waiters.values():
             if waiter.timeout_ms and wants_permit(waiter.request):
                 self.work += may_revive and (waiter.is_hopeless or waiter.is_reviving)
                 if self.find_fit_ms(waiter.request) > waiter.timeout_ms:
@@ -325,7 +323,7 @@ class Turns:
 
     def _suspect(self, session: int, goal: str) -> None:
         # Without waiters it makes no difference, since the next claim is a sign of life.
-        if self._version >= versions.ABSENCES and self._list_waiters(session):
+        if self._list_waiters(session):
             self.grace_ends_ms.setdefault(session, self._clock_ms + GRACE_MS)
             self.reached.append(goal)
 

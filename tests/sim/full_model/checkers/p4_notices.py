@@ -2,7 +2,7 @@
 
 from lessor.core.state.machine import Outcome
 from lessor.core.state.records import ClaimRecord
-from lessor.core.wire import causes, versions
+from lessor.core.wire import causes
 from lessor.core.wire.commands import Renew, RenewMany
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import Renewed, RenewedMany
@@ -19,7 +19,7 @@ class HolderNotified(Checker):
     full_model = True
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        if self.world.referee.state.header.version < versions.HOLDER_NOTIFICATIONS or not outcome.events:
+        if not outcome.events:
             return
         before, after = slot_views(self.world)
         renewals = {

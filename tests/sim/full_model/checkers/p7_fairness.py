@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from lessor.core.state.machine import Outcome
 from lessor.core.state.records import ClaimRecord
-from lessor.core.wire import versions
 from lessor.core.wire.commands import Claim, ClaimAny
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.reasons import format_reason
@@ -114,8 +113,7 @@ class DeadlockDetection(Checker):
 
     def _is_ignored(self, claim: ClaimRecord) -> bool:
         """Return whether a sweep will end a claim, so that it causes no deadlock."""
-        version = self.world.referee.state.header.version
-        return version >= versions.DEADLOCKS_IGNORE_DOOMED and claim.claim in self.world.ledger.backlog.doomed
+        return claim.claim in self.world.ledger.backlog.doomed
 
     def _closes_cycle(self, view: View, claim: ClaimRecord) -> bool:
         """Return whether a claim's task transitively waits for something that it holds itself."""
