@@ -109,6 +109,7 @@ class Node:
         self.up = False
         self.boot = 1000 * self.uid  # so that no two nodes share a boot number
         self.clock = Clock(0, 0.0, 0.0)
+        self.wall_error_ms = 0
         self.paused_until_us = 0
         self.slow_disk_until_us = 0
         self.slow_commit_until_us = 0  # a slow commit stays slow even after the disk recovers
@@ -168,6 +169,7 @@ class Node:
         self.disk.failing = world.now_us < self.full_until_us
         self.paused_until_us = 0
         self.clock = Clock.draw(world.rng, world.now_us, world.drift_ppm)
+        self.wall_error_ms = world.wall_clock.draw_error_ms()
         self.disk.reconcile()
         try:
             state = self.disk.lease_state()
@@ -361,7 +363,8 @@ class Node:
                         writes += effects.writes
                     if effects.sends:
                         sends += effects.sends
-            effects = step(Tick(self.clock.now_ms(world.now_us), world.random()))
+            wall_ms = world.wall_clock.now_ms + self.wall_error_ms
+            effects = step(Tick(self.clock.now_ms(world.now_us), world.random(), wall_ms))
         except world.propagated_errors:
             raise
         except Exception as error:  # noqa: BLE001 - any exception ends a real node

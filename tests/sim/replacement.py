@@ -5,6 +5,9 @@ same age, or by a cluster restored from a backup. The log starts over, and so do
 
 Clients may consider their old leases held only until the deadlines they had at the time of the replacement, and only
 until they open a session with the new cluster.
+
+Tokens must keep increasing after a restore. If they start from the wall clock, they must also do so in a new cluster,
+and on a single server's old copy.
 """
 
 import copy
@@ -25,6 +28,7 @@ from .checkers.p5_monotonic_tokens import MonotonicTokens
 from .checkers.p10_bounds import ResourceBounds
 from .clock import MS
 from .disk import Disk
+from .wall_clock import HOUR_MS
 
 if TYPE_CHECKING:
     from .client import SimClient
@@ -70,6 +74,7 @@ class Replacement:
         self.world = world
         self.since_us = 0
         self.backup = b""  # that the cluster was restored from
+        self.replays_upto = 0  # an old copy's journal repeats the slots up to this one, with their grants
         self.closed_until_ms = 0  # after a restore: when names can be granted, on the lease clock
         self.former_leases: dict[tuple[int, int], FormerLease] = {}
 
@@ -104,6 +109,9 @@ class Replacement:
         checkers = self._copy_checkers() if kind == OLD_COPIES else []
         backup = world.referee.state.snapshot()
         since_ms = world.referee.state.clock_ms if kind in (OLD_COPIES, RESTORED) else 0
+        backup_ms = world.wall_clock.now_ms
+        if kind == RESTORED and world.options.clock_tokens:
+            self._run_on_after_restore()
         world.wait_until(
             "every client knows a later time", lambda: self._all_clients_reached(since_ms + BEHIND_MS), TIMEOUT_MS
         )
@@ -117,17 +125,31 @@ class Replacement:
         former_checkers = world.checkers
         world.set_checkers(checkers or [type(checker)(world) for checker in world.checkers])
         if kind in (ANOTHER, RESTORED):
-            state = _foreign_cluster_state(world.now_us // MS) if kind == ANOTHER else self._restore_backup(backup)
+            state = _foreign_cluster_state(world.now_us // MS) if kind == ANOTHER else self._restore_backup(backup_ms)
             world.referee.state = state
             world.referee.applied_us += [world.now_us] * state.applied_upto
         _carry_over_calls(former_checkers, world.checkers)
-        if kind == RESTORED:
+        if self._keeps_tokens_apart():
             _carry_over_tokens(former_checkers, world.checkers)
         self._make_nodes(disks)
         for node in world.nodes.values():
             world.deploy(node)
         world.run_until(world.now_us + AFTERWARDS_MS * MS)
         world.wait_until("names are open", lambda: world.referee.state.clock_ms >= self.closed_until_ms, TIMEOUT_MS)
+
+    def _keeps_tokens_apart(self) -> bool:
+        options = self.world.options
+        is_reverted_server = options.replaced == OLD_COPIES and len(self.world.nodes) == 1
+        is_raised = bool(options.clock_tokens) and (options.replaced == NEW or is_reverted_server)
+        return options.replaced == RESTORED or is_raised
+
+    def _run_on_after_restore(self) -> None:
+        """Restart the former cluster long after `lessor restore` has run. A single server then raises its tokens."""
+        world = self.world
+        world.wall_clock.skipped_ms += HOUR_MS
+        for node in world.nodes.values():
+            world.undeploy(node)
+            world.deploy(node)
 
     def _make_nodes(self, copies: dict[int, Disk]) -> None:
         """Make new nodes, since messages in transit to the former ones must not reach them."""
@@ -143,14 +165,20 @@ class Replacement:
             if kind == OLD_COPIES:
                 former = before[number]
                 node.disk, node.incarnation, node.roster = copies[number], former.incarnation, former.roster
+                self.replays_upto = max([self.replays_upto, *node.disk.votes])
             elif kind != NEW:
                 node.disk = make_disk(state)
+        if kind == NEW and world.options.clock_tokens:
+            world.found_from_clock()
+        elif kind == RESTORED:
+            for checker in world.hooks.founded:
+                checker.founded()
 
-    def _restore_backup(self, backup: bytes) -> StateMachine:
-        """Return the first state of a cluster restored from this backup."""
+    def _restore_backup(self, wall_ms: int) -> StateMachine:
+        """Return the first state of a cluster that was restored from the backup at this time."""
         options = self.world.options
         longest_ms = max(*options.ttls_ms, options.session_timeout_ms)
-        state = build_initial_state(StateMachine.restore(backup), RESTORED_ID, self.world.now_us // MS, longest_ms)
+        state = build_initial_state(StateMachine.restore(self.backup), RESTORED_ID, wall_ms, longest_ms)
         self.closed_until_ms = state.clock_ms + longest_ms
         return StateMachine.restore(state.snapshot())
 
@@ -205,9 +233,9 @@ def _carry_over_tokens(former: list[Checker], checkers: list[Checker]) -> None:
     """Carry the former cluster's tokens over to the new token checkers."""
     for before, checker in zip(former, checkers, strict=True):
         if isinstance(before, MonotonicTokens) and isinstance(checker, MonotonicTokens):
-            checker.last = before.last
+            checker.forgotten, checker.holders = before.last, before.holders
         if isinstance(before, Fencing) and isinstance(checker, Fencing):
-            checker.tokens = before.tokens
+            checker.tokens, checker.positions, checker.written = before.tokens, {}, {}
 
 
 def _copy(disk: Disk) -> Disk:

@@ -77,6 +77,7 @@ SOMETIMES: Final = (
     "a change of members while a founder is absent",
     "a directory lost while a founder is absent",
     "the latest version after a late founder has started",
+    "the tokens of a single server raised",
     "a backlog of deadlines",
     "a backlog of claims to sweep",
     "a backlog of grants",
@@ -128,6 +129,7 @@ RARE: Final = (
     "an overdue pinned lease that changed hands",
     "an older holder kept out by its token",
     "a mark restored from a backup",
+    "the tokens of a cluster raised",
     "a refusal repeated by a client",
     "an early call that waits",  # only with `scheduled`; `test_jobs` requires it
     # `test_refusals` requires the rest

@@ -65,6 +65,7 @@ UNSUPPORTED_OPTIONS = (
     "majority",
     "transfer",
     "bandwidth_kbit",
+    "clock_tokens",
 )
 """Options that production nodes cannot support in the simulator."""
 

@@ -42,6 +42,7 @@ from .p1_rollback import RollbackSafety
 from .p2_durability import Durability
 from .p3_exclusion import Exclusion
 from .p4_duration import MinimumDuration
+from .p5_clock_tokens import RaisedTokens
 from .p5_fencing import Fencing
 from .p5_monotonic_tokens import MonotonicTokens
 from .p6_exactly_once import ExactlyOnce
@@ -106,6 +107,7 @@ ALL: tuple[type[Checker], ...] = (
     MinimumDuration,
     TrueDeaths,
     MonotonicTokens,
+    RaisedTokens,
     Fencing,
     ExactlyOnce,
     Fairness,

@@ -29,7 +29,7 @@ class Fencing(Checker):
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Record the order of the grants."""
-        for event in outcome.events:
+        for event in outcome.events if slot > self.world.replacement.replays_upto else ():
             if event.kind == "granted":
                 self.positions[event.holder, event.claim] = len(self.positions) + 1
 

@@ -1,4 +1,4 @@
-"""P5: every grant has a larger token than all earlier grants in this cluster."""
+"""P5: every grant has a larger token than all earlier grants, also those of a cluster that this one continues."""
 
 from typing import TYPE_CHECKING
 
@@ -20,9 +20,12 @@ class MonotonicTokens(Checker):
     def __init__(self, world: "World") -> None:
         super().__init__(world)
         self.last = 0
+        self.forgotten = 0  # the last token of a former cluster, or of this one before it was reverted
         self.holders: dict[int, str] = {}
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
+        if slot > self.world.replacement.replays_upto:
+            self.last = max(self.last, self.forgotten)
         for event in outcome.events:
             if event.kind == "granted":
                 if event.token <= self.last:
