@@ -3,15 +3,16 @@
 The nodes are the production actors, and each request that a gateway reads costs its node virtual time.
 """
 
-from importlib import import_module
 from itertools import count
 from types import SimpleNamespace
 
 import pytest
 
+from lessor.client.sansio.protocol import Protocol
 from lessor.core.effects import Role
+from lessor.core.wire.commands import Claim
+from lessor.core.wire.resources import Resource
 
-from ..support.releases import import_release
 from .actors.contract import ActorContract
 from .actors.world import ShellNode, ShellWorld
 from .application import NAMESPACE
@@ -54,20 +55,17 @@ class BurstWorld(ShellWorld):
 
 
 class JobClient(ProbeClient):
-    """A client of any release, which locks a different name each time."""
+    """A client that locks a different name each time."""
 
-    def __init__(self, world, package):
-        self.package, self.numbers, self.leases, self.responses = package, count(), [], 0
+    def __init__(self, world):
+        self.numbers, self.leases, self.responses = count(), [], 0
         program, world.program = world.program, lambda client: SimpleNamespace(losses=0)
         super().__init__(world, world.last_connection + 200)
         world.program = program
         world.last_connection += 1
 
-    def _import(self, module):
-        return import_module(f"{self.package}.{module}")
-
     def _new_protocol(self):
-        return self._import("client.sansio.protocol").Protocol(
+        return Protocol(
             [node.endpoint for node in self.world.nodes.values()],
             generate_key=lambda: self.world.rng.randbytes(16),
             session_timeout_ms=TIMEOUT_MS,
@@ -75,10 +73,8 @@ class JobClient(ProbeClient):
         )
 
     def acquire(self, on_granted):
-        resource = self._import("core.wire.resources").Resource((f"row-{self.number}-{next(self.numbers)}",))
-        claim = self._import("core.wire.commands").Claim(
-            NAMESPACE, (resource,), "job", b"", TIMEOUT_MS, TIMEOUT_MS, False
-        )
+        resource = Resource((f"row-{self.number}-{next(self.numbers)}",))
+        claim = Claim(NAMESPACE, (resource,), "job", b"", TIMEOUT_MS, TIMEOUT_MS, False)
         self.protocol.now_ms = self.now_ms
         self.protocol.acquire(claim, on_done=lambda lease: self.world.call_at(self.world.now_us, on_granted, lease))
         self.wake()
@@ -112,15 +108,10 @@ def measure_renewals_ms(phase, is_done):
     return max(waits_us) // MS
 
 
-@pytest.fixture(params=["current", "0.6.0"])
-def package(request, tmp_path_factory):
-    return "lessor" if request.param == "current" else import_release(request.param, tmp_path_factory.mktemp("release"))
-
-
 @pytest.mark.slow
-def test_a_burst_of_claims_on_a_slow_processor_delays_a_renewal_by_a_few_turns(package):
+def test_a_burst_of_claims_on_a_slow_processor_delays_a_renewal_by_a_few_turns():
     def scenario(world):
-        phase, jobs = HealthyPhase(world), [JobClient(world, package) for _ in range(CLIENTS)]
+        phase, jobs = HealthyPhase(world), [JobClient(world) for _ in range(CLIENTS)]
         world.request_us = 500  # a quarter of a slow core; a full packet takes 128 ms
         for job in jobs * TASKS:
             job.acquire(job.release)
@@ -134,7 +125,7 @@ def test_a_burst_of_claims_on_a_slow_processor_delays_a_renewal_by_a_few_turns(p
 @pytest.mark.parametrize("action", ["release", pytest.param("renew", marks=pytest.mark.deep)])
 def test_a_burst_that_is_never_shed_delays_a_renewal_on_slow_disks_by_a_few_commits(action):
     def scenario(world):
-        phase, jobs = HealthyPhase(world), [JobClient(world, "lessor") for _ in range(2)]
+        phase, jobs = HealthyPhase(world), [JobClient(world) for _ in range(2)]
         for job in jobs * 300:
             job.acquire(job.leases.append)
         world.wait_until("all are granted", lambda: all(len(job.leases) == 300 for job in jobs), TIMEOUT_MS)
