@@ -1,0 +1,26 @@
+"""No simulated client is served below the baseline, so the recorded logs must notice if an older rule changes."""
+
+import pytest
+
+from lessor.core.wire import versions
+
+from ..core.state.test_versions import RECORDED_VERSIONS, RECORDER, read_logs
+
+pytestmark = pytest.mark.slow
+
+GATES = (
+    "REASON_CODES HOLDER_NOTIFICATIONS END_SESSION_BREAKS_LEASES SPACE_RECLAMATION HOLDER_IDENTITY CONTENTION_NOTICES "
+    "BOUNDED_WORK DOWNTIME_ENDS_SESSIONS_FIRST MARKS RESERVES ABSENCES POOL_WAITS COMBINED_LIMITS SHORT_ESTIMATES "
+    "CLOCK_TOKENS"
+).split()
+"""The rules that the recorded logs reach. They do not reach the others."""
+
+
+@pytest.mark.parametrize("gate", GATES)
+def test_a_rule_that_is_applied_to_older_entries_changes_a_recorded_log(
+    gate: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    older = [version for version in reversed(RECORDED_VERSIONS) if version < getattr(versions, gate)]
+    monkeypatch.setattr(versions, gate, versions.FIRST)
+    logs = (log for version in older for log in read_logs(version))
+    assert any(RECORDER["replay"](entries) != (digest, snapshot) for entries, digest, snapshot in logs)
