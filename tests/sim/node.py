@@ -29,6 +29,7 @@ from .disk import Disk, DiskFailed
 from .fuzzer import PeerIngress
 from .learner import WatchedLearner
 from .links import Header, SimLinks
+from .previous_release import PreviousProposer
 
 if TYPE_CHECKING:
     from .world import World
@@ -98,7 +99,7 @@ class Node:
         self.roster: dict[int, int] = {}
         self.stray = False  # belongs to (or would found) a cluster that the checkers do not follow
         self.past_endpoints: dict[str, None] = {}
-        self.downgraded_since_us: int | None = None  # set while it runs an older release
+        self.downgraded_since_us: int | None = None  # set while it runs the previous release
         self.retired = False  # has yielded to an older cluster and refuses to start
         self.isolated = False  # exchanges no packets with other nodes
         self.lost_types: tuple[type, ...] = ()  # messages from peers that never arrive
@@ -108,6 +109,7 @@ class Node:
         self.up = False
         self.boot = 1000 * self.uid  # so that no two nodes share a boot number
         self.clock = Clock(0, 0.0, 0.0)
+        self.wall_error_ms = 0
         self.paused_until_us = 0
         self.slow_disk_until_us = 0
         self.slow_commit_until_us = 0  # a slow commit stays slow even after the disk recovers
@@ -167,6 +169,7 @@ class Node:
         self.disk.failing = world.now_us < self.full_until_us
         self.paused_until_us = 0
         self.clock = Clock.draw(world.rng, world.now_us, world.drift_ppm)
+        self.wall_error_ms = world.wall_clock.draw_error_ms()
         self.disk.reconcile()
         try:
             state = self.disk.lease_state()
@@ -185,7 +188,8 @@ class Node:
         )
         acceptor = self.disk.acceptor(self.number, members, state, links.journals, world.random())
         version = state.header.version
-        proposer = Proposer(self.number, members, acceptor.promised, state.applied_upto, version, self.incarnation)
+        kind = Proposer if self.downgraded_since_us is None else PreviousProposer
+        proposer = kind(self.number, members, acceptor.promised, state.applied_upto, version, self.incarnation)
         gateway = Gateway(settings, links.policy, links.founding)
         gateway.step(learner.summary())
         gateway.step(learner.membership)
@@ -359,7 +363,8 @@ class Node:
                         writes += effects.writes
                     if effects.sends:
                         sends += effects.sends
-            effects = step(Tick(self.clock.now_ms(world.now_us), world.random()))
+            wall_ms = world.wall_clock.now_ms + self.wall_error_ms
+            effects = step(Tick(self.clock.now_ms(world.now_us), world.random(), wall_ms))
         except world.propagated_errors:
             raise
         except Exception as error:  # noqa: BLE001 - any exception ends a real node

@@ -42,6 +42,7 @@ from .p1_rollback import RollbackSafety
 from .p2_durability import Durability
 from .p3_exclusion import Exclusion
 from .p4_duration import MinimumDuration
+from .p5_clock_tokens import RaisedTokens
 from .p5_fencing import Fencing
 from .p5_monotonic_tokens import MonotonicTokens
 from .p6_exactly_once import ExactlyOnce
@@ -57,6 +58,7 @@ from .p11_hostile_input import HostileInput
 from .p12_progress import MajorityProgress
 from .p13_expiry import BoundedExpiry
 from .slow_idle import NothingRefused
+from .state_versions import StateVersions
 from .transfers import TransferCost
 
 FULL_MODEL: tuple[type[Checker], ...] = (
@@ -105,6 +107,7 @@ ALL: tuple[type[Checker], ...] = (
     MinimumDuration,
     TrueDeaths,
     MonotonicTokens,
+    RaisedTokens,
     Fencing,
     ExactlyOnce,
     Fairness,
@@ -129,6 +132,7 @@ ALL: tuple[type[Checker], ...] = (
     FloodIsolation,
     NothingRefused,
     OperatorSafety,
+    StateVersions,
     AbsentWaiters,
     DisturbedWaiters,
     PoolGrants,
