@@ -23,7 +23,7 @@ from ..cli.commands import run_process
 from ..support import postgres
 from ..support.http_client import get
 from ..support.project import ROOT
-from ..support.releases import COMMITS
+from ..support.releases import COMMITS, LAST_RELEASE
 from ..support.sockets import free_endpoints, free_ports
 from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
@@ -236,9 +236,9 @@ def test_the_last_release_is_upgraded_and_restored_again(
     hosts: list[Host], endpoints: dict[int, str], tmp_path: Path, *, secure: bool
 ) -> None:
     try:
-        old = unpack(COMMITS["0.6.0"], tmp_path / "old")
+        old = unpack(COMMITS[LAST_RELEASE], tmp_path / "old")
     except subprocess.CalledProcessError:
-        pytest.skip("this checkout does not contain release 0.6.0")
+        pytest.skip("this checkout does not contain the last release")
     key = install_keys(hosts, tmp_path) if secure else None
     addresses = list(endpoints.values())
 
