@@ -33,7 +33,7 @@ node lists only itself and the existing cluster cannot reach it, this command wo
 """
 EXAMPLES: Final = """
 lessor init --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411
-lessor init --tokens-above 4000000000000000    start above the fencing tokens of a previous system
+lessor init --tokens-above 5000000000000000    start above the fencing tokens of a previous system
 """
 
 
