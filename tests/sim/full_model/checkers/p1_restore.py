@@ -9,9 +9,9 @@ from lessor.core.wire import versions
 from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import ClaimPage, RecordPage, Result
-from lessor.core.wire.traits import INSPECTIONS
 
 from ....support.model.history_checks import find_false_gaps
+from ....support.old_logs import INSPECTIONS
 from ....support.other_python import different_unicode_version
 from ...checkers.base import Checker, fingerprint
 
