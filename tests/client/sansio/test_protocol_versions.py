@@ -141,6 +141,9 @@ def test_no_claim_is_sent_and_the_error_is_definite(version, claim):  # P9
     assert CURE in str(error)
     assert set(map(type, list_operations(world))) == {c.OpenSession}
     assert world.service.state.sessions == 1, "every retry has found the same session"
+    assert client.close().done, "there is nothing to wait for"
+    world.run(20_000)
+    assert not world.service.state.sessions
 
 
 @pytest.mark.parametrize("version", OLD_VERSIONS)
