@@ -18,7 +18,7 @@ from lessor.fencing.galera import detect
 from lessor.fencing.paths import Fence
 
 from ..support import databases, galera
-from ..support.releases import import_release
+from ..support.releases import LAST_RELEASE, import_release
 from ..support.waiting import until
 from .stacks import add_django_database, make_engine, open_stack
 
@@ -252,7 +252,7 @@ def test_earlier_writes_are_never_lost_to_a_silent_retry(database, observer, poo
 @pytest.mark.parametrize("old_one", ["holder", "successor", "pruner"])
 @pytest.mark.parametrize(("path", "other"), [(("a",), ("a",)), (("a",), ("a", "1")), (("a", "1"), ("a",))])
 def test_old_and_new_processes_fence_each_other(database, tmp_path, old_one, path, other):
-    old = importlib.import_module(f"{import_release('0.5.0', tmp_path)}.adapters.fences")
+    old = importlib.import_module(f"{import_release(LAST_RELEASE, tmp_path)}.adapters.fences")
     makers = dict.fromkeys(("holder", "successor", "pruner"), make_guard) | {old_one: old.make_guard}
     holder, successor, pruner = (make("mysql", "format") for make in makers.values())
     stale_errors = (StaleToken, old.StaleToken)

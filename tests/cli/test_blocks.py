@@ -13,12 +13,10 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared.unused_marks import UnusedMarks
 from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
 from lessor.client.sync.recipes.markers import Start, make_marker_data, mark_start
-from lessor.core.wire import versions
 
 from ..support.nodes import running_node
 from ..support.tiers import mostly_slow
@@ -153,18 +151,6 @@ def test_unblock_needs_a_confirmation_and_never_ends_a_lease(client: lessor.Clie
         "reason": "r",
     }
     assert client.validate(lease.token) is not None
-
-
-@pytest.mark.slow
-def test_an_older_cluster_still_shows_a_lock_delay(
-    client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    delay(client, "x")
-    monkeypatch.setattr(Protocol, "state_version", versions.UNBLOCKING - 1)
-    shown = cli("show", "--path", "x/y").out
-    assert ("on 'x' (lock delay)" in shown, "--unblock" in shown) == (True, False)
-    refused = cli("break", "x", "--unblock", "--reason", "r", "--yes")
-    assert (refused.code, "on every node" in refused.err) == (exit_codes.FAILED, True)
 
 
 @pytest.mark.slow

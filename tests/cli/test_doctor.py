@@ -22,10 +22,11 @@ from lessor.client.sansio.work.jobs import JobStatus
 from lessor.client.sansio.work.reading import Reading
 from lessor.core import limits
 from lessor.core.ballot import Ballot
+from lessor.core.diagnostics.capacity import diagnose_capacity
 from lessor.core.diagnostics.conditions import FAULT, WARNING
 from lessor.core.diagnostics.diagnosis import diagnose_cluster
-from lessor.core.wire.compat import downgrade_to_v1
 from lessor.core.wire.requests import Condition, Counter, MemberStatus, StatusResponse
+from lessor.core.wire.versions import BASELINE
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.ports import ReservedPorts
 
@@ -59,9 +60,10 @@ def status(node: int, *, unseen: Sequence[int] = (), closed: Sequence[int] = (),
     healthy = StatusResponse(
         1, node, "lessor", "0.2.0", role, Ballot(3, 1), 1, ENDPOINTS[1], 70, 70, 0, 0, 0, 0, 0,
         tuple(Counter(name, value) for name, value in counters.items()),
-        state_version=2, identity=77, members=members,
+        state_version=BASELINE, identity=77, members=members,
     )  # fmt: skip
-    return dataclasses.replace(healthy, **fields)
+    changed = dataclasses.replace(healthy, **fields)
+    return dataclasses.replace(changed, conditions=changed.conditions or tuple(diagnose_capacity(changed)))
 
 
 FAILURES = {
@@ -336,17 +338,18 @@ def test_a_closed_feed_is_a_warning() -> None:
     expect_problem(result, WARNING, "feed", "watches will be delayed", "open port 7415")
 
 
-def test_node_on_the_previous_release_gets_an_upgrade_warning() -> None:
-    old = dataclasses.replace(downgrade_to_v1(status(2, version="0.1.0")), counters=(Counter("journal_commits", 5),))
-    reported = problems(probe(status(1), old, status(3)))
-    assert [(finding.level, finding.check) for finding in reported] == [(WARNING, "releases")] * 2
-    assert "node 2 is running release 0.1.0, which does not report" in reported[0].text
-    assert "nodes 1 and 3: 0.2.0; node 2: 0.1.0" in reported[1].text
+def test_a_node_on_another_release_gets_an_upgrade_warning() -> None:
+    result = probe(status(1), status(2, version="0.1.0"), status(3))
+    expect_problem(result, WARNING, "releases", "nodes 1 and 3: 0.2.0; node 2: 0.1.0", "finish the upgrade")
 
 
-def test_cluster_on_the_previous_release_gets_only_warnings() -> None:
-    old = [dataclasses.replace(downgrade_to_v1(status(node, version="0.1.0")), counters=()) for node in ENDPOINTS]
-    assert {(finding.level, finding.check) for finding in problems(probe(*old))} == {(WARNING, "releases")}
+def test_a_cluster_below_the_baseline_is_a_fault() -> None:
+    result = probe(*[status(node, state_version=BASELINE - 1) for node in ENDPOINTS])
+    expect_problem(result, FAULT, "releases", f"state version {BASELINE - 1}", "start or upgrade every member")
+
+
+def test_a_follower_that_has_yet_to_apply_the_upgrade_is_no_fault() -> None:
+    assert problems(probe(status(1), status(2), status(3, state_version=1))) == []
 
 
 @pytest.mark.parametrize(

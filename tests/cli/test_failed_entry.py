@@ -30,18 +30,20 @@ def connect(endpoints):
     return lessor.connect(list(endpoints.values()))
 
 
-def stop_cluster(endpoints, root, request, release=current, version=versions.LATEST):
+def stop_cluster(endpoints, root, request, package="lessor", version=versions.LATEST):
     """Write a register, and send a request that stops the nodes. Return the last token and the first failure."""
+    api, release = importlib.import_module(package), importlib.import_module(f"{package}.actors.node")
+    addresses = list(endpoints.values())
     with ExitStack() as stack:
         start_nodes(stack, endpoints, root, release)
-        wait_for_upgrade(endpoints.values(), version=version)
-        with connect(endpoints) as client, client.lock("config") as lease:
+        wait_for_upgrade(addresses, version=version)
+        with api.connect(addresses, request_timeout=60) as client, client.lock("config") as lease:
             lease.write(b"precious")
     with ExitStack() as stack:  # the clean stop has put the register beyond the recent writes that a backup may lack
         nodes = start_nodes(stack, endpoints, root, release)
 
         def send():
-            with suppress(lessor.Unavailable), lessor.connect(list(endpoints.values()), request_timeout=1) as client:
+            with suppress(api.Unavailable), api.connect(addresses, request_timeout=1) as client:
                 request(client)
             return next((node.failure[1] for node in nodes if node.failure), None)
 
@@ -98,7 +100,7 @@ def test_a_backup_from_the_data_of_a_failed_node_ends_before_the_entry(size, run
 
 @pytest.mark.slow
 def test_a_cluster_that_0_6_0_has_stopped_starts_after_an_upgrade(tmp_path):
-    old = importlib.import_module(f"{import_release('0.6.0', tmp_path / 'release')}.actors.node")
+    old = import_release("0.6.0", tmp_path / "release")
     endpoints = free_endpoints(3)
     token, error = stop_cluster(endpoints, tmp_path, lift_quota, old, version=7)
     assert isinstance(error, KeyError)

@@ -175,7 +175,9 @@ def test_unusable_options_are_rejected(options: tuple[str, ...], message: str, r
 def test_a_skip_due_to_the_marker_of_another_job_is_always_reported(
     min_hold: str, service: str, client: lessor.Client, run: Run
 ) -> None:
-    client.acquire(("jobs", "backup.started"), "1h", detached=True, auto_renew=False)  # as an older client does
+    client.acquire(
+        ("jobs", "backup.started"), "1h", detached=True, auto_renew=False
+    )  # a stored marker from before marks
     result = run(*job(service, "--path", "/jobs", "-E", "0", "--timeout", "0", "--min-hold", min_hold))
     assert (result.code, result.out) == (0, "")
     assert "'jobs' is not free: --path '/jobs/backup.started' records the start of another job" in result.err

@@ -46,7 +46,7 @@ def test_bad_settings_of_the_default_client_do_not_affect_another_client(monkeyp
 
 
 def test_a_client_of_a_local_node_without_a_folder_for_sessions_carries_on_silently(tmp_path, caplog):
-    """A node of release 0.5.0 has none."""
+    """The directory may have been deleted."""
     world = World()
     client = world.client()
     world.finish(client.acquire())

@@ -10,7 +10,7 @@ import pytest
 import lessor
 
 from ..support.clusters import running_cluster
-from ..support.releases import extract_release
+from ..support.releases import LAST_RELEASE, extract_release
 from ..support.waiting import until
 from .unique_site import Sender, Site, new_key, running_redis
 
@@ -100,9 +100,8 @@ def test_a_run_starts_after_every_call_through_a_failover(make_site):
         stress.check_no_call_is_missed()
 
 
-def test_no_runs_overlap_beside_a_worker_of_an_earlier_release(make_site, tmp_path):
-    """That worker keeps the name during its runs, so calls can be missed."""
-    source = extract_release("0.13.0", tmp_path / "release")
+def test_no_runs_overlap_beside_a_worker_of_the_last_release(make_site, tmp_path):
+    source = extract_release(LAST_RELEASE, tmp_path / "release")
     with make_site(concurrency=2) as site:
         stress, new = Stress(site), site.worker.pid
         site.start_worker(first_on_path=[source])

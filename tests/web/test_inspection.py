@@ -15,7 +15,7 @@ from lessor.core.gateway import gateway
 from lessor.core.wire import traits, versions
 from lessor.web.api import inspection
 
-from ..support.tiers import mostly_slow
+from ..support.old_logs import INSPECTIONS
 from ..support.waiting import until
 from .conftest import WebClient, run_app
 from .helpers import call_api
@@ -34,18 +34,10 @@ def client(service: str, request: pytest.FixtureRequest) -> Iterator[lessor.Clie
         yield connected
 
 
-@pytest.fixture(params=mostly_slow(["current", "old"]))
-def cluster_age(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
-    """Run a test twice, the second time as if the cluster had not been upgraded yet."""
-    if request.param == "old":
-        pretend_not_upgraded(monkeypatch)
-    return str(request.param)
-
-
 def pretend_not_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
     future = versions.LATEST + 1
-    monkeypatch.setattr(versions, "INSPECTION", future)
-    for kind in traits.INSPECTIONS:
+    monkeypatch.setattr(limits, "UPGRADE_WAIT_MS", 0)
+    for kind in INSPECTIONS:
         monkeypatch.setitem(traits.TRAITS, kind, traits.TRAITS[kind]._replace(since=future))
     monkeypatch.setattr(gateway, "versions", type("Versions", (), {**vars(versions), "LATEST": future}))
 
@@ -55,7 +47,6 @@ def get(web: WebClient, client: lessor.Client, route: str, query: str = "") -> d
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("cluster_age")
 def test_leases_are_filtered_sorted_and_paged(
     web: WebClient, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -89,7 +80,7 @@ def test_leases_are_filtered_sorted_and_paged(
     assert (overview["held"], [lease["name"] for lease in overview["oldest"]]) == (5, list("caEbd"))
 
 
-def test_sessions_semaphores_and_namespaces_are_listed(web: WebClient, client: lessor.Client, cluster_age: str) -> None:
+def test_sessions_semaphores_and_namespaces_are_listed(web: WebClient, client: lessor.Client) -> None:
     client.create_semaphore("pool", 4, b"data")
     with client.lock(lessor.units("pool", 1)), client.lock(lessor.units("brief", 1, limit=2)):
         (session,) = get(web, client, "sessions", "search=ANNA")["sessions"]
@@ -99,7 +90,7 @@ def test_sessions_semaphores_and_namespaces_are_listed(web: WebClient, client: l
         (namespace,) = get(web, client, "namespaces")["namespaces"]
     expected = [("brief", 1, 2, False), ("pool", 1, 4, True)]
     rows = [(row["name"], row["units"], row["limit"], row["created"]) for row in semaphores]
-    assert rows == (expected if cluster_age == "current" else expected[1:])
+    assert rows == expected
     assert (namespace["claims"], namespace["sessions"], namespace["settings"]["lock_delay"]) == (2, 1, None)
     call_api(web, "GET", "/api/sessions/999999", expected_status=404)
     call_api(web, "GET", "/api/sessions/0", expected_status=404)
@@ -191,7 +182,7 @@ def test_a_chart_of_many_leases_is_reused_for_longer(
 def test_views_that_need_a_newer_cluster_say_so(web: WebClient, monkeypatch: pytest.MonkeyPatch) -> None:
     pretend_not_upgraded(monkeypatch)
     for route in ("timeline", "activity", "claims/1/blockers"):
-        assert "0.3.0" in call_api(web, "GET", f"/api/{route}", expected_status=501)["error"]
+        assert call_api(web, "GET", f"/api/{route}", expected_status=501)["code"] == "cluster_too_old"
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,6 @@ import pickle
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -415,21 +414,6 @@ async def test_a_copy_holds_nothing(api, kind):
     assert await outcome(getattr(copy, api.exit), None, None, None) is LockMisused
     assert lease.held
     await call(getattr(lock, api.exit), None, None, None)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("release", ["0.4.0", "0.5.0"])
-@scenario
-async def test_the_pickles_of_earlier_releases_work(api, release):
-    """Each file has a lock, a reentrant lock and a cached lock on "x" for each API. 0.5.0 adds a semaphore."""
-    for lock in pickle.loads((Path(__file__).parent / "pickles" / f"{release}.bin").read_bytes())[api.name]:
-        # The pickle names a cluster that does not exist, or its sender's namespace.
-        getattr(lock, "_unit_lock", lock)._client = api.client._ref()
-        assert await api.inside(lock, lambda _: api.is_taken())
-        if hasattr(lock, "acquire"):
-            assert await call(lock.acquire)
-            await call(lock.release)
-        await api.until(lambda: not api.is_taken())  # a cached lock lingers, and would pass for the next one
 
 
 # --- idioms from other libraries --------------------------------------------------------------------------------------

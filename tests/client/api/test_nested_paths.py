@@ -2,7 +2,6 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -58,11 +57,10 @@ def test_a_waiter_does_not_blame_a_semaphore_with_free_units(client):
         result = client._execute(ListBlockers(client.leases()[-1].claim))
     (blocker,) = result.blockers
     assert (blocker.reason, blocker.path) == ("held", ("llm", "1"))
-    for each in blocker, replace(blocker, reason="capacity", path=("llm",)):  # the second is from a node of 0.9.0
-        cause = describe_blockers(replace(result, blockers=(each,)), result.claim, [])
-        assert cause.text.startswith("('llm', '1') is held by")
-        assert NESTING_RULE in cause.text
-        assert cause.is_nested
+    cause = describe_blockers(result, result.claim, [])
+    assert cause.text.startswith("('llm', '1') is held by")
+    assert NESTING_RULE in cause.text
+    assert cause.is_nested
 
 
 @both_ways

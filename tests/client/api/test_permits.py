@@ -3,11 +3,11 @@
 import asyncio
 import operator
 import pickle
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import reduce
 from unittest.mock import Mock
 
-import cloudpickle
 import pytest
 
 import lessor
@@ -17,12 +17,9 @@ from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared.refusals import FLOOD_REFUSALS
 from lessor.client.sync import permit_requests
 
-from ...support.given_warnings import forget_warnings
 from ...support.waiting import until
 from .test_conformance import api, call, outcome, scenario  # noqa: F401 - `api` is a fixture
 from .test_mark_calls import sent  # noqa: F401 - a fixture
-from .test_once_results import OLD_NODE
-from .test_pools import old, start_old  # noqa: F401 - `old` is a fixture
 
 # ruff: noqa: F811 - tests take the imported fixtures as arguments
 
@@ -160,60 +157,18 @@ def test_a_refusal_by_the_client_lets_other_tasks_run(node, client):
     asyncio.run(main())
 
 
-def test_a_current_node_is_not_reported_as_old(client, caplog):
-    forget_warnings()
-    with hourly(client, "a", 2) as permit:
-        assert (permit.remaining, "ClusterTooOld" in caplog.text) == (1, False)
+@pytest.mark.parametrize("timeout", [0, None])
+def test_a_permit_whose_details_were_withheld_is_not_used(client, monkeypatch, timeout):
+    """A poll omits them once the key has lost its right."""
+    check, withheld = permit_requests._check_result, iter([True])
 
+    def withhold_once(*arguments):
+        status = check(*arguments)
+        return replace(status, permits=()) if next(withheld, False) else status
 
-@pytest.mark.slow
-def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_any_work(old, caplog):
-    forget_warnings()
-    with start_old(old, "-c", OLD_NODE) as process:
-        with lessor.connect(process.stdout.readline().split()[0]) as client:
-            for timeout in (0, None):
-                both = hourly(client, "a", 1, timeout=timeout) & hourly(client, "b", 1, timeout=timeout)
-                with pytest.raises(lessor.ClusterTooOld, match=r"0\.9\.0"), both:
-                    pytest.fail("the block has run")
-            hourly(client, "decorator", 1)(lambda: None)()
-            assert "ClusterTooOld" not in caplog.text
-            with hourly(client, "a", 1) as permit, hourly(client, "b", 1):
-                assert caplog.text.count("raise ClusterTooOld: this needs lessor 0.9.0") == 1
-                for use in (lambda: permit.remaining, lambda: permit.reset_after, lambda: permit.adjust(0)):
-                    with pytest.raises(lessor.ClusterTooOld):
-                        use()
-        process.communicate("", timeout=120)
-
-
-@pytest.mark.slow
-def test_each_old_cluster_is_reported_once_whichever_clients_use_it(old, caplog):
-    async def use(endpoints):
-        async with lessor.aio.connect(endpoints) as client, hourly(client, "a", 9):
-            pass
-
-    forget_warnings()
-    with start_old(old, "-c", OLD_NODE) as first, start_old(old, "-c", OLD_NODE) as second:
-        for process in (first, second):
-            asyncio.run(use(endpoints := process.stdout.readline().split()[0]))
-            with lessor.connect(endpoints) as client, hourly(client, "a", 9):
-                assert caplog.text.count(f"enforced on {endpoints}, but") == 1
-        for process in (first, second):
-            process.communicate("", timeout=120)
-
-
-LOAD_AND_CALL = """
-import pickle, sys
-for line in sys.stdin:
-    try:
-        print(pickle.loads(bytes.fromhex(line))("ran"))
-    except AttributeError:
-        print("refused")
-"""
-
-
-@pytest.mark.slow
-def test_release_0_8_0_runs_a_pickled_plain_limit_and_refuses_what_it_would_ignore(client, old):
-    plain, computed = hourly(client, lambda text: text, 1), hourly(client, "b", 9, cost=lambda: 9)
-    lines = [cloudpickle.dumps(item).hex() for item in (plain(lambda text: text), computed, plain & computed)]
-    with start_old(old, "-c", LOAD_AND_CALL) as process:
-        assert process.communicate("\n".join(lines), timeout=120)[0].split() == ["ran", "refused", "refused"]
+    monkeypatch.setattr(permit_requests, "_check_result", withhold_once)
+    with (
+        pytest.raises(lessor.Unavailable) if timeout == 0 else nullcontext(),
+        hourly(client, "a", 5, timeout=timeout) as permit,
+    ):
+        assert permit.remaining == 3

@@ -1,19 +1,14 @@
-"""`lock_any` for several names, nested in other locks, and beside release 0.8.0."""
+"""`lock_any` for several names, and nested in other locks."""
 
-import os
 import pickle
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 
 import lessor
-from lessor import AcquireTimeout, BadRequest, ClusterTooOld, DeadlockDetected, LockMisused
+from lessor import AcquireTimeout, BadRequest, DeadlockDetected, LockMisused
 
-from ...support.releases import import_release
 from ...support.waiting import until
 from .test_conformance import api, call, outcome, scenario  # noqa: F401 - `api` is a fixture
 
@@ -114,54 +109,3 @@ def test_a_wait_for_a_pool_takes_part_in_deadlock_detection(node, client):
         until(lambda: count_waiters(client), "the other thread waits")
         with pytest.raises(DeadlockDetected):
             use(own.lock_any(GPUS[:20], timeout=60))
-
-
-# --- beside release 0.8.0 --------------------------------------------------------------------------------------------
-
-
-@pytest.fixture
-def old(tmp_path_factory):
-    return sys.modules[import_release("0.8.0", tmp_path_factory.mktemp("release"))]
-
-
-def start_old(old, *arguments):
-    environment = os.environ | {"PYTHONPATH": str(Path(old.__file__).parents[1])}
-    pipe = subprocess.PIPE
-    return subprocess.Popen([sys.executable, *arguments], env=environment, stdin=pipe, stdout=pipe, text=True)
-
-
-@pytest.mark.slow
-def test_a_released_client_works_beside_a_waiter_on_500_names(old, node, client):
-    parent = client.acquire("gpu", ttl=600)
-    with (
-        old.connect(node.endpoints, client.namespace, request_timeout=60) as theirs,
-        theirs.watch("gpu", below=True) as watch,
-        waiting(client, client.lock_any(GPUS, count=2)) as ours,
-        waiting(client, theirs.lock_any(GPUS)) as their_waiter,
-    ):
-        assert count_waiters(theirs) == 2
-        options = "--endpoints", node.endpoints, "--namespace", client.namespace, "--request-timeout", "60"
-        for command in (["ls"], ["show", "--path", "gpu/499"]):
-            with start_old(old, "-m", "lessor", *command, *options) as process:
-                assert "gpu" in process.communicate(timeout=120)[0]
-                assert process.returncode == 0
-        parent.release()
-        paths = ours.result(60)
-        assert their_waiter.result(60)[0] in GPUS
-        kinds = []
-        while (event := watch.next(60)).kind != "granted":
-            kinds.append(event.kind)
-        assert (len(kinds), [event.path, *event.others]) == (3, paths)  # two have queued, and one has released
-
-
-@pytest.mark.slow
-def test_a_released_node_gives_one_name_and_refuses_two(old):
-    program = "import lessor, sys\nwith lessor.embedded() as node: print(node.endpoints, flush=True); sys.stdin.read()"
-    with (
-        start_old(old, "-c", program) as process,
-        lessor.connect(process.stdout.readline().strip()) as client,
-    ):
-        with pytest.raises(ClusterTooOld):
-            use(client.lock_any(GPUS, count=2))
-        client.acquire("gpu", ttl=0.5, detached=True, auto_renew=False)
-        assert use(client.lock_any(GPUS, timeout=60))[0] in GPUS

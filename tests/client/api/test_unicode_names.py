@@ -1,23 +1,17 @@
 """Any text without control characters is a name, through every part of the client."""
 
 import asyncio
-import importlib
-from contextlib import ExitStack
 
 import pytest
 
 import lessor
 import lessor.aio
-from lessor.actors.node import Node, NodeConfig
 from lessor.core import limits
 from lessor.fencing import resource_of
 
 from ...support.keyed import keyed
 from ...support.names import ESCAPED_NAME, UNICODE_NAME
-from ...support.releases import import_release
-from ...support.sockets import free_endpoints
 from ...support.tiers import mostly_slow
-from ...support.upgrades import wait_for_upgrade
 
 PATH = ("upload", UNICODE_NAME)
 FILE_NAMES = [
@@ -102,48 +96,3 @@ def test_a_right_covers_exactly_its_name(tmp_path):
         assert cluster.take(UNICODE_NAME, key)
         with pytest.raises(lessor.NotAllowed):
             cluster.take(UNICODE_NAME.strip(), key)
-
-
-@pytest.mark.deep
-@pytest.mark.parametrize("release", ["0.4.0", "0.5.0"])
-def test_an_older_client_copes_with_the_name(client, node, release, tmp_path):
-    old_lessor = importlib.import_module(import_release(release, tmp_path))
-    with (
-        old_lessor.connect(node.endpoints, client.namespace, request_timeout=60) as old,
-        old.watch("upload", below=True) as watch,
-    ):
-        lease = client.acquire(PATH, ttl=600)
-        client.write_register(PATH, b"value", lease.token)
-        client.pin(PATH, "entity")
-        assert next(iter(watch)).path == PATH
-        records = [*old.leases(), *old.pins(), *old.registers("upload", data=True), old.validate(lease.token)]
-        assert [record.path for record in records] == [PATH] * 4
-        with pytest.raises(old_lessor.AcquireTimeout):
-            old.acquire("upload", timeout=0)
-        with pytest.raises(old_lessor.BadRequest, match="must be printable"):
-            old.acquire(PATH)
-        old.break_lease(lease.token, "by its token")
-
-
-@pytest.mark.deep
-@pytest.mark.parametrize("release", ["0.4.0", "0.5.0"])
-def test_the_name_is_rejected_until_the_last_older_node_is_replaced(release, tmp_path, monkeypatch):
-    monkeypatch.setattr(limits, "UPGRADE_WAIT_MS", 0)
-    old = importlib.import_module(f"{import_release(release, tmp_path / 'release')}.actors.node")
-    endpoints = free_endpoints(3)
-    with ExitStack() as stack:
-        for node in (1, 2):
-            stack.enter_context(Node(NodeConfig(node, endpoints, tmp_path / str(node)))).start()
-        client = stack.enter_context(lessor.connect(list(endpoints.values())))
-        with old.Node(old.NodeConfig(3, endpoints, tmp_path / "3")) as old_node:
-            old_node.start()
-            client.acquire("plain").release()
-            with pytest.raises(lessor.BadRequest, match=r"has not finished upgrading|must be printable"):
-                client.acquire(PATH, timeout=60)  # the message depends on which release leads
-        with pytest.raises(lessor.BadRequest, match="has not finished upgrading"):
-            client.acquire(PATH, timeout=60)
-        stack.enter_context(Node(NodeConfig(3, endpoints, tmp_path / "3"))).start()
-        wait_for_upgrade(endpoints.values())
-        with client.lock(PATH, timeout=60) as lease:
-            assert lease.path == PATH
-        client.close()

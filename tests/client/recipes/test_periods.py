@@ -6,8 +6,9 @@ import subprocess
 import sys
 import time
 from dataclasses import replace
+from itertools import chain, repeat
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import DEFAULT, AsyncMock, Mock
 
 import pytest
 
@@ -74,15 +75,15 @@ def test_a_call_whose_period_has_run_leaves_the_lock_to_hosts_in_the_next_period
 
 
 def test_a_call_with_a_timeout_outwaits_an_outage(client, monkeypatch):
-    monkeypatch.setattr(Inspector, "require_marks", Mock(side_effect=lessor.Unavailable("down", indefinite=False)))
+    def fail_once():
+        monkeypatch.setattr(markers, "find_start", Mock(side_effect=chain([outage], repeat(DEFAULT)), wraps=find_start))
+
+    outage, find_start = lessor.Unavailable("down", indefinite=False), markers.find_start
+    fail_once()
     with pytest.raises(lessor.Unavailable):
         run(client)
+    fail_once()
     assert run(client, timeout=600)
-
-
-def test_a_new_cluster_is_not_too_old_while_it_upgrades_itself(client, monkeypatch):
-    monkeypatch.setattr(type(client._connection.protocol), "state_version", 1)  # as its earlier responses said
-    assert run(client)
 
 
 def test_a_clock_that_is_ahead_does_not_block_the_others(client, wall):

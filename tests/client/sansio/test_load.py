@@ -1,4 +1,4 @@
-"""Clients of this and the previous release against a leader that is overloaded, slow, or enforcing a quota."""
+"""Clients of this and the last release against a leader that is overloaded, slow, or enforcing a quota."""
 
 from dataclasses import replace
 from importlib import import_module
@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from ...support.fake_service import World
-from ...support.releases import import_release
+from ...support.releases import LAST_RELEASE, import_release
 from ...support.tiers import mostly_slow
 
 CURRENT = "current"
@@ -75,7 +75,7 @@ class Application:
         return len(self.granted) - granted, self.gateway.busy_count - refused
 
 
-@pytest.fixture(params=[CURRENT, pytest.param("0.14.0", marks=pytest.mark.deep)])
+@pytest.fixture(params=[CURRENT, pytest.param(LAST_RELEASE, marks=pytest.mark.deep)])
 def package(request, tmp_path_factory):
     return "lessor" if request.param == CURRENT else import_release(request.param, tmp_path_factory.mktemp("release"))
 

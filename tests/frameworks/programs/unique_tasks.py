@@ -11,7 +11,7 @@ import sys
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from importlib import import_module
 from logging.handlers import BufferingHandler
 from threading import Barrier
@@ -20,7 +20,7 @@ import celery
 import redis
 from celery import Celery, Task, signals
 
-from lessor.adapters.celery import Unique, reservations
+from lessor.adapters.celery import Unique, reservations, results
 from lessor.adapters.celery import task as adapter
 from lessor.platforms.prctl import set_parent_death_signal
 
@@ -29,10 +29,7 @@ set_parent_death_signal()
 SETTINGS = json.loads(os.environ["UNIQUE_TASKS"])
 reservations.TTL_S = SETTINGS["ttl_s"]
 reservations.REQUEST_TIMEOUT_S = SETTINGS["request_timeout_s"] or reservations.REQUEST_TIMEOUT_S
-with suppress(ImportError):  # a worker of 0.13.0 also runs this program
-    from lessor.adapters.celery import results
-
-    results.TIMEOUT_S = SETTINGS["request_timeout_s"] or results.TIMEOUT_S
+results.TIMEOUT_S = SETTINGS["request_timeout_s"] or results.TIMEOUT_S
 adapter.PUT_BACK_S = 0.3
 for constant, value in SETTINGS["constants"].items():
     module, _, attribute = constant.partition(".")
