@@ -80,7 +80,7 @@ class Releases:
             if isinstance(message, Response):
                 answered.append(message.number)
             # A notice from a cluster that the client has not identified could be about another grant with this token.
-            elif isinstance(message, Notice) and message.cluster in (0, cluster):
+            elif isinstance(message, Notice) and message.cluster == cluster:
                 release = self._pending.get(message.status.token)
                 if release and message.status.phase == ClaimPhase.GONE and release.number not in answered:
                     release.notices.append(message.status.cause)

@@ -30,7 +30,7 @@ MAX_APPLIED_PER_BATCH = 60
 """The slots a learner may apply before it reports them, with a margin that a leak would still exceed."""
 
 COPIES_MAX = 4
-"""Retries share a command, unless the client alternates between the forms for older and newer releases."""
+"""Retries share a command, so these are different requests with one number, as from successive sessions."""
 
 IN_DOUBT_US = 3_000_000
 """How long a request that was abandoned before the client's last response may remain in flight."""

@@ -4,7 +4,6 @@ from typing import TYPE_CHECKING
 
 from lessor.core import limits
 from lessor.core.state.machine import Outcome
-from lessor.core.wire import versions
 from lessor.core.wire.commands import Renew
 from lessor.core.wire.entries import Entry
 
@@ -28,14 +27,10 @@ class DepartedWaiters(Checker):
 
     def call_started(self, op: "Op") -> None:
         if op.kind == "acquire" and op.ttl_ms > limits.UNCONFIRMED_TTL_MS_MAX:
-            client = next(client for client in self.world.clients if client.number == op.client)
-            if client.protocol._requests.version >= versions.CONFIRMED_GRANTS:
-                self.long_acquires[op] = None
+            self.long_acquires[op] = None
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         world = self.world
-        if world.options.replaced:
-            return  # a new cluster starts at an earlier state version
         for event in outcome.events:
             if event.kind == "queued" and world.history.acquires.get(event.holder) in self.long_acquires:
                 self.queued[event.claim] = None

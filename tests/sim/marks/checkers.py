@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import Loss
 from lessor.core.state.machine import Outcome
-from lessor.core.wire import causes, versions
+from lessor.core.wire import causes
 from lessor.core.wire.commands import Cancel, Claim, ClaimPermits, Release
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
@@ -231,13 +231,11 @@ class CountedLosses(StepChecker):
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)
-        self.can_report: dict[Op, None] = {}  # the client knew that the cluster accepts reports
+        self.can_report: dict[Op, None] = {}  # the calls that have returned a lease
 
     def call_ended(self, op: Op) -> None:
         if isinstance(op.result, LeaseRecord) and op.result.namespace == NAMESPACE:
-            client = next(client for client in self.world.clients if client.number == op.client)
-            if client.protocol._requests.version >= versions.REPORTED_LOSSES:
-                self.can_report[op] = None
+            self.can_report[op] = None
 
     def check(self, step: Step) -> Iterator[str]:
         for event, op in self.list_ended_leases(step):

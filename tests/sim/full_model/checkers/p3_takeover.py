@@ -2,9 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from lessor.client.sansio.records import LeaseRecord
 from lessor.core.state.machine import Outcome
-from lessor.core.wire import versions
 from lessor.core.wire.commands import Amend, AttachSession, EraseRegister, PutRegister
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
@@ -37,7 +35,6 @@ class SupersededHolders(Checker):
         self.attach: dict[int, int] = {}  # by session
         self.holder: dict[int, Holder] = {}  # by token
         self.expiry_ms: dict[tuple[int, Holder], int] = {}  # the latest that each holder of a token had
-        self.is_identified: dict[LeaseRecord, bool] = {}  # whether the client knew of version 5 from the start
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         attachments = (
@@ -75,10 +72,9 @@ class SupersededHolders(Checker):
         self.expiry_ms[token, holder] = expires_at_ms
 
     def client_turn(self, client: "SimClient") -> None:
-        knows_version = client.protocol._requests.version >= versions.HOLDER_IDENTITY
         for record in client.protocol.leases.values():
             holder = record.session, record.attach
-            if not self.is_identified.setdefault(record, knows_version) or not record.ttl_ms:
+            if not record.ttl_ms:
                 continue
             if self.holder[record.token] != holder and record.expires_at_ms > self.expiry_ms[record.token, holder]:
                 raise self.fail(f"client {client.number} has extended token {record.token} since it was taken over")
