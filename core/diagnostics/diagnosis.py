@@ -530,10 +530,7 @@ def _format_admit_command(node: int, newest: StatusResponse) -> str:
 
 def _removal_condition(status: StatusResponse, newest: StatusResponse) -> Condition:
     node, admit_command = status.node, _format_admit_command(status.node, newest)
-    if status.joined_as:  # up to 0.8.0, a new node also reports `removed` once it has started catching up
-        remedy = f"stop it; or, if it is new and its admission has failed, run `{admit_command}` again"
-    else:
-        remedy = f"stop it; to bring it back, start it with --join on an empty directory, and run `{admit_command}`"
+    remedy = f"stop it; to bring it back, start it with --join on an empty directory, and run `{admit_command}`"
     return ConditionKind.REMOVED.create(node, f"node {node} is no longer a member and can be stopped", remedy)
 
 

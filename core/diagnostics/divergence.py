@@ -13,7 +13,7 @@ from .conditions import ConditionKind
 
 
 def to_term_counters(term: Ballot) -> tuple[Counter, Counter]:
-    """Return the ballot of the latest `Lead` that a node has applied. Unlike a new field, old clients can read this."""
+    """Return the ballot of the latest `Lead` that a node has applied."""
     return Counter("term_counter", term.counter), Counter("term_node", term.node)
 
 

@@ -68,7 +68,7 @@ class Origin:
     cluster: int = 0
     joined: bool = False
     same_config: bool = True
-    epoch: int = 0  # always 0 from older releases
+    epoch: int = 0
     addresses: tuple[str, ...] = ()  # where the sender can be reached; only in a hello
 
 

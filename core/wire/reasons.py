@@ -1,7 +1,7 @@
 """Turns codes and details into English text that explains why a request failed or a claim ended.
 
 The replicated state stores only codes, because text could differ between releases and Python versions. State version 1,
-however, stores exactly these strings, and 0.1.0 clients parse causes out of them, so they must never change.
+however, stores exactly these strings, so they must never change.
 """
 
 from collections.abc import Callable
@@ -138,7 +138,7 @@ def _explains_marks(details: Details) -> bool:
 def format_reason(outcome: _Outcome, format_path: _PathFormat | None = None) -> str:
     """Return why a request failed or a claim ended, or "" if there is nothing to explain.
 
-    Text that is already present, as in a response from a 0.1.0 node, is returned unchanged. Paths are joined with
+    Text that is already present, as in a record from state version 1, is returned unchanged. Paths are joined with
     slashes, as in the stored texts. A message for a user should pass `format_path`, so that they can be pasted back.
     """
     match outcome:

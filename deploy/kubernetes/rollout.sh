@@ -23,7 +23,7 @@ PODS='{{range .items}}{{if not .metadata.deletionTimestamp}}{{.metadata.name}} {
 
 # Sets $query_pod to a pod that sees a working cluster, and fails if there is none.
 find_query_pod() {
-  # Prefer an updated pod, since an older release may lack `can-stop`.
+  # Prefer an updated pod, since it knows the conditions of both releases.
   query_pod=$(echo "$pods" | awk -v revision="$revision" \
     '$3 == "True" && ($2 == revision || !updated) {name = $1; updated = $2 == revision} END {print name}')
   [ -z "$query_pod" ] || return 0

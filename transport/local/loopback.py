@@ -1,4 +1,4 @@
-"""Loopback ports with keys, for a local directory that cannot hold a socket. Release 0.5.0 always used them."""
+"""Loopback ports with keys, for a local directory that cannot hold a socket."""
 
 import _socket
 from contextlib import closing

@@ -133,7 +133,7 @@ def reply_bytes(result: Result) -> int:
 
 
 def _optional_str_bytes(text: str) -> int:
-    """Measure a field added after version 0.1.0. If empty, it must count as 0 so that old nodes agree on the total."""
+    """Measure a field added after state version 1. If empty, it must count as 0, so that old logs replay the same."""
     return _str_bytes(text) if text else 0
 
 

@@ -14,7 +14,7 @@ from lessor.client.ops.status import query_status
 from lessor.client.sync.inspector import Inspector
 from lessor.core.wire.versions import BASELINE
 
-from ...support.releases import import_release
+from ...support.releases import LAST_RELEASE, import_release
 from ...support.sockets import free_endpoints
 from ...support.upgrades import wait_for_upgrade
 from ...support.waiting import until
@@ -47,7 +47,7 @@ class PreviousCluster:
 
 @pytest.fixture
 def package(tmp_path_factory):
-    return import_release("0.14.0", tmp_path_factory.mktemp("release"))
+    return import_release(LAST_RELEASE, tmp_path_factory.mktemp("release"))
 
 
 @pytest.fixture
