@@ -9,9 +9,8 @@ from unittest import mock
 import pytest
 
 from lessor.core import permissions
-from lessor.core.errors import InvariantBroken, Malformed
+from lessor.core.errors import InvariantBroken
 from lessor.core.paxos.entry_failure import EntryFailed
-from lessor.core.state import first_version
 from lessor.core.state.commands import transactions
 from lessor.core.state.commands.access import NO_RULE, AccessControl
 from lessor.core.state.commands.claim_checks import ClaimChecks
@@ -47,7 +46,8 @@ LIKELY_SEEDS = {
     "new_hope": 68,
     "waiter_leaves": 6,
     "permits_in_a_quota": 5,
-    "mark_is_longest_lease": 9,
+    "mark_is_longest_lease": 60,
+    "permit_out_of_turn": 10,
     "marks_in_namespace": 10,
     "marks_of_key": 7,
     "result_beyond_quota": 5,
@@ -82,8 +82,6 @@ def activity_buckets_of_no_length(read: Callable[..., Any], self: TimelineQuerie
     return read(self, query, can_see)
 
 
-def long_reason_in_version_1(_truncate: Callable[..., Any], text: str) -> str:
-    return text
 
 
 def steps_run_in_the_order_given(_rank: Callable[..., Any], _step: Any) -> int:
@@ -96,7 +94,6 @@ MUTANTS = [
     (Pins, "unpin", unpin_by_another_entity, ValueError),
     (ClaimCommands, "renew_many", token_repeated_in_a_renewal, KeyError),
     (TimelineQueries, "read_activity", activity_buckets_of_no_length, ZeroDivisionError),
-    (first_version, "truncate_detail", long_reason_in_version_1, Malformed),
 ]
 
 

@@ -6,9 +6,10 @@ from typing import Any, get_args
 
 import pytest
 
+from lessor.core.errors import Malformed
 from lessor.core.state.first_version import downgrade_to_v1
 from lessor.core.wire import causes, reasons
-from lessor.core.wire.codec import to_list
+from lessor.core.wire.codec import decode, encode, to_list
 from lessor.core.wire.events import Event
 from lessor.core.wire.results import (
     FAILURE_MESSAGES,
@@ -56,6 +57,7 @@ def test_no_result_has_a_field_that_the_first_release_does_not_know() -> None:
 
 
 TOMBSTONE = Tombstone(1, "ann's", 5, 1, 2, 3, "", causes.SESSION_EXPIRED)
+LONG_PATH = ("x" * 250,) * 16
 GONE = (3, ClaimPhase.GONE, 5, 0, 0, 0, 0)
 
 
@@ -91,6 +93,21 @@ GONE = (3, ClaimPhase.GONE, 5, 0, 0, 0, 0)
 )
 def test_causes_have_the_texts_of_the_first_release(new: Any, old: Any) -> None:
     assert downgrade_to_v1(new) == old
+
+
+@pytest.mark.parametrize(
+    "result",
+    [
+        Denied("", 0, 0, namespace="n", paths=(LONG_PATH,) * 2),
+        Failed("no_such_semaphore", "", (Details("no_semaphore", LONG_PATH),)),
+        Declined("step", 0, "", (Details("no_semaphore", LONG_PATH),)),
+    ],
+)
+def test_a_long_reason_is_cut_so_that_the_stored_reply_can_be_read(result: Any) -> None:
+    with pytest.raises(Malformed):
+        decode(encode(Failed("", reasons.format_reason(result))))
+    old = downgrade_to_v1(result)
+    assert decode(encode(old)) == old
 
 
 def test_an_event_has_a_cause_text_only_if_its_kind_does_not_imply_the_cause() -> None:

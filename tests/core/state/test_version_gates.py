@@ -4,7 +4,7 @@ import pytest
 
 from lessor.core.wire import versions
 
-from ..core.state.test_versions import RECORDED_VERSIONS, RECORDER, read_logs
+from .test_versions import RECORDED_VERSIONS, RECORDER, read_logs
 
 pytestmark = pytest.mark.slow
 
@@ -13,7 +13,7 @@ GATES = (
     "BOUNDED_WORK DOWNTIME_ENDS_SESSIONS_FIRST MARKS RESERVES ABSENCES POOL_WAITS COMBINED_LIMITS SHORT_ESTIMATES "
     "CLOCK_TOKENS"
 ).split()
-"""The rules that the recorded logs reach. They do not reach the others."""
+"""The rules that the recorded logs reach. The others have unit tests, such as `test_earlier_rules.py`."""
 
 
 @pytest.mark.parametrize("gate", GATES)
