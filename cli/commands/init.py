@@ -51,7 +51,12 @@ def register(commands: "Commands[Parser]") -> None:
         failure="a member is missing, not empty or misconfigured, or an existing cluster's tokens are too low",
     )
     parser.option(
-        "--tokens-above", metavar="N", parse=_parse_token, default=0, help="issue only fencing tokens greater than N"
+        "--tokens-above",
+        metavar="N",
+        parse=_parse_token,
+        default=0,
+        default_text="the clock",
+        help="issue only fencing tokens greater than N",
     )
     setup_cluster_command(parser, run, timeout=30.0)
 
@@ -71,8 +76,8 @@ def run(options: argparse.Namespace) -> int:
             f"the cluster already exists and its last token is {latest.last_token}, which is below --tokens-above "
             f"{options.tokens_above}; nothing was changed. If no client has used it yet, stop all its nodes, and "
             "initialize a new cluster on empty data directories. Otherwise that would lose its data and grant locks "
-            "that are still held; restoring a fresh backup keeps the data, and raises the tokens to at least "
-            f"{limits.RESTORE_COUNTER_GAP}"
+            "that are still held; restoring a fresh backup keeps the data, and raises the tokens to the number of "
+            "microseconds since 1970"
         )
     if options.json:
         members = {str(member.node): member.endpoint for member in latest.members}

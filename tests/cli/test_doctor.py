@@ -435,6 +435,12 @@ def test_tokens_that_are_ahead_of_the_clock_call_for_a_new_backup() -> None:
     assert finding.check in ADVISORY_CHECKS, "nothing that the operator does can end the warning"
 
 
+def test_a_single_server_is_warned_before_its_fast_clock_pushes_the_tokens_ahead() -> None:
+    members = (MemberStatus(1, ENDPOINTS[1], heard=True),)
+    server = status(1, members=members, wall_clock_ms=COUNTERS["wall_clock_ms"] + 60_000)
+    expect_problem(probe(server), WARNING, "clocks", "node 1 is 1m00s fast", "fencing tokens jump ahead")
+
+
 def test_slow_responses_are_not_used_to_check_clocks() -> None:
     assert not problems(with_rates(1.0, 1.03, 1.0, took_ns=SECOND_NS))
 

@@ -81,7 +81,10 @@ def check_releases(cluster: ProbedCluster) -> list[Finding]:
     version = max([status.state_version for status in statuses.values()], default=BASELINE)
     if version < BASELINE and any(status.role == "leader" for status in statuses.values()):
         text = f"the cluster is at state version {version}, so it serves no client of this release"
-        remedy = f"start or upgrade every member, until `lessor status` shows state version {BASELINE} or later"
+        remedy = (
+            f"start or upgrade every member, until `lessor status` shows state version {BASELINE} or later. "
+            "If a member is gone for good, run `lessor member remove N`"
+        )
         findings.append(Finding(FAULT, "releases", text, remedy))
     if findings or not statuses:
         return findings

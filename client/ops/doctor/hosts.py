@@ -41,6 +41,8 @@ def check_clocks(cluster: ProbedCluster) -> list[Finding]:
             f"the wall clock of {_format_machine(node_id)} is {format_duration(abs(ms) / 1000)} {_format_direction(ms)}"
         )
         remedy = "synchronize it with NTP; leases are not affected, but event and log timestamps are"
+        if node_id and ms > 0 and len(cluster.members) == 1:
+            remedy += ", and its fencing tokens jump ahead for good at the first grant after a start"
         findings.append(Finding(WARNING, "clocks", text, remedy, node_id))
     if findings or not skews:
         return findings
@@ -60,7 +62,10 @@ def check_tokens(cluster: ProbedCluster) -> list[Finding]:
         f"the fencing tokens are {format_duration(lead_ms / 1000)} ahead of this machine's clock, so a backup from "
         "before they jumped would restore lower ones"
     )
-    remedy = "correct any wrong clock, and take a new backup unless you have one since then. Restore no earlier one"
+    remedy = (
+        "correct any wrong clock, and take a new backup unless you have one since then. Until the clock catches up, "
+        "restore no backup from before the jump or the last restore, and revert to no snapshot"
+    )
     return [Finding(WARNING, TOKENS, text, remedy)]
 
 

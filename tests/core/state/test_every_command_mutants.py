@@ -82,8 +82,6 @@ def activity_buckets_of_no_length(read: Callable[..., Any], self: TimelineQuerie
     return read(self, query, can_see)
 
 
-
-
 def steps_run_in_the_order_given(_rank: Callable[..., Any], _step: Any) -> int:
     return 0
 
