@@ -15,6 +15,7 @@ from lessor.core.wire.commands import (
     Cancel,
     Claim,
     CloseSession,
+    Command,
     Describe,
     ListClaims,
     ListRecords,
@@ -24,7 +25,9 @@ from lessor.core.wire.commands import (
     ReadEvents,
     Release,
     Renew,
+    Upgrade,
 )
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import (
     Cancelled,
@@ -44,6 +47,7 @@ from lessor.core.wire.results import (
     SessionOpened,
 )
 from lessor.core.wire.validation import check_operation
+from lessor.core.wire.versions import LATEST
 from lessor.storage.lease_tables import LeaseTables
 
 from ..support.leases import StateDriver, check_consistent, check_nothing_overdue, replay_log
@@ -67,6 +71,7 @@ class Service:
         self._leases = StateDriver(tables.load() if tables is not None else None)
         if tables is not None:
             self._leases.lead()
+            self._leases.batch(Command.from_leader(tag=0, operation=Upgrade(LATEST, 77)))
         self._users = 0
 
     @property
@@ -86,7 +91,7 @@ class Service:
         result = self._leases.execute(session, operation, number)
         self._after_command()
         if isinstance(result, Failed):
-            raise Refused(f"{result.code}: {result.message}")
+            raise Refused(f"{result.code}: {format_reason(result)}")
         return result
 
     def in_one_batch(self, *requests: "tuple[User, Operation]") -> list[Result]:

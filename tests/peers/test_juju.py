@@ -23,6 +23,7 @@ from lessor.core.wire.commands import (
     Transact,
     Unpin,
 )
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.results import ClaimPhase, Declined, Done, Transacted
 
 from .service import Refused, Service, User
@@ -326,7 +327,7 @@ def test_wait_until_expired_ends_with_the_lease(service: Service, juju: User, en
         revoke(juju, "redis", "redis/0")
     assert all(wait.gone for wait in waits), "all wake together: none of them is queued"
     [notice] = waits[0].user.notices
-    assert (notice.claim, notice.phase, notice.reason) == (waits[0].number, ClaimPhase.GONE, "it is free")
+    assert (notice.claim, notice.phase, format_reason(notice)) == (waits[0].number, ClaimPhase.GONE, "it is free")
     assert not juju.owners("redis")
 
 
@@ -358,7 +359,7 @@ def test_wait_until_expired_wakes_even_if_the_lease_is_claimed_again_at_once(
     held.release()
     assert successor.held
     assert wait.gone
-    assert [notice.reason for notice in juju.notices] == ["it is free"]
+    assert [format_reason(notice) for notice in juju.notices] == ["it is free"]
 
 
 def test_wait_until_expired_waits_for_leases_above_and_below_the_path(service: Service, anna: User, ben: User) -> None:

@@ -8,6 +8,7 @@ from lessor.client.resources import read, write
 from lessor.core import limits
 from lessor.core.errors import BadRequest
 from lessor.core.wire.commands import Break, Cancel
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase
 
@@ -314,12 +315,13 @@ def test_a_stuck_holder_is_ended_by_max_hold_or_by_an_operator(service: Service,
         service.wait(10)
         anna.ping()
     assert (turn.gone, waiter.held) == (True, True)
-    [notice] = anna.notices
-    assert notice.reason == "it was held for as long as it may be"
+    contention, notice = anna.notices
+    assert contention.contended
+    assert format_reason(notice) == "it was held for as long as it may be"
     behind = anna.lock("a")
     service.user("operator").execute(Break(waiter.token, "it hangs"))
     assert behind.held
-    assert [notice.reason for notice in ben.notices if notice.phase == ClaimPhase.GONE] == ["it hangs"]
+    assert [format_reason(notice) for notice in ben.notices if notice.phase == ClaimPhase.GONE] == ["it hangs"]
 
 
 # --- describing ------------------------------------------------------------------------------------------------------

@@ -1,6 +1,7 @@
 """TrexLock semantics, also with a restart or an election after each command."""
 
 from lessor.core.wire.commands import ANY_VERSION, CreateNamespace, NamespaceConfig, PutRegister, Release, Renew
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.results import ClaimStatus, Denied, NotHeld, Released, Renewed, VersionMismatch
 
 from .service import Service, User
@@ -79,7 +80,7 @@ def test_an_expired_lock_stays_readable_until_it_is_acquired_again(service: Serv
     page = ben.describe("job")
     assert not page.claims
     [entry] = page.path_info[0].tombstones
-    assert (entry.holder, entry.token, entry.reason) == ("anna", lock.token, "expired")
+    assert (entry.holder, entry.token, format_reason(entry)) == ("anna", lock.token, "expired")
     assert 30_000 <= entry.ended_at_ms - entry.since_ms < 30_100
     ben.lock("job", ttl=30)
     assert not ben.describe("job").path_info[0].tombstones

@@ -7,6 +7,7 @@ import pytest
 from lessor.client.resources import read, units, write
 from lessor.core.errors import BadRequest
 from lessor.core.wire.commands import CreateSemaphore, DeleteSemaphore, UpdateSemaphore
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import ClaimPhase, Done
 
@@ -91,8 +92,10 @@ def test_force_deleting_a_semaphore_notifies_owners_and_waiters(service: Service
     service.user().execute(DeleteSemaphore(*S, force=True))
     assert owner.gone
     assert waiter.gone
-    notices = [anna.notices, ben.notices]
-    assert [[status.reason for status in batch] for batch in notices] == [["the semaphore was deleted"]] * 2
+    contention, *ends = anna.notices
+    assert contention.contended
+    notices = [ends, ben.notices]
+    assert [[format_reason(status) for status in batch] for batch in notices] == [["the semaphore was deleted"]] * 2
     with pytest.raises(Refused, match="no_such_semaphore"):
         try_acquire(ben, 1)
 

@@ -29,6 +29,7 @@ from lessor.core.wire.commands import (
     UpdateSemaphore,
     derive_proof,
 )
+from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.results import KeepAliveResult
 
 from .service import Refused, Service, User
@@ -75,7 +76,7 @@ def test_dropping_a_namespace_in_use_needs_force(service: Service, anna: User) -
     turn = user.lock("x")
     anna.execute(DropNamespace("jobs", force=True))
     assert turn.gone
-    assert [notice.reason for notice in user.notices] == ["its namespace was dropped"]
+    assert [format_reason(notice) for notice in user.notices] == ["its namespace was dropped"]
 
 
 def test_namespace_settings_apply_only_to_its_own_claims(service: Service, anna: User) -> None:
