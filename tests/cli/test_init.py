@@ -24,6 +24,8 @@ from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, lessor_process
 
+AHEAD_OF_THE_CLOCK = 10**16
+
 
 class Deployment:
     """Three endpoints and the nodes running on them."""
@@ -81,14 +83,16 @@ def test_waiting_nodes_become_a_cluster_once_and_a_lost_one_waits_to_be_replaced
     assert "has not heard from node" in early.err
     assert "start and query the other nodes" in deployment.run("status").err
     deployment.start(3, joins=True)
-    first = deployment.run("init", "--tokens-above", "5000", "--json").json
+    first = deployment.run("init", "--tokens-above", str(AHEAD_OF_THE_CLOCK), "--json").json
     assert (first["founded"], first["members"]) == (
         True,
         {str(node): endpoint for node, endpoint in deployment.addresses.items()},
     )
-    assert deployment.token() == 5001
-    assert deployment.run("init", "--tokens-above", "5000", "--json").json == first | {"founded": False}
-    higher = deployment.run("init", "--tokens-above", "9000")
+    assert deployment.token() == AHEAD_OF_THE_CLOCK + 1
+    assert deployment.run("init", "--tokens-above", str(AHEAD_OF_THE_CLOCK), "--json").json == first | {
+        "founded": False
+    }
+    higher = deployment.run("init", "--tokens-above", str(AHEAD_OF_THE_CLOCK + 4_000))
     assert (higher.code, "nothing was changed" in higher.err) == (exit_codes.FAILED, True)
 
     deployment.wipe(1)
@@ -97,7 +101,7 @@ def test_waiting_nodes_become_a_cluster_once_and_a_lost_one_waits_to_be_replaced
     assert again.code == exit_codes.OK
     assert "node 1 is waiting for `lessor member replace 1`" in again.err
     assert deployment.run("member", "replace", "1").code == exit_codes.OK
-    assert deployment.token() == 5002
+    assert deployment.token() == AHEAD_OF_THE_CLOCK + 2
 
 
 @pytest.mark.slow
@@ -263,11 +267,11 @@ def test_a_restarting_node_never_looks_empty(deployment):
 @pytest.mark.slow
 def test_init_recognizes_a_cluster_that_is_restarting(deployment):
     deployment.start(1, [1], joins=True)
-    created = deployment.run("init", "--tokens-above", "5000", "--json").json
+    created = deployment.run("init", "--tokens-above", str(AHEAD_OF_THE_CLOCK), "--json").json
     deployment.nodes[1].stop()
     with stalled_learner():
         deployment.start(1, [1], joins=True)
-        again = deployment.run("init", "--tokens-above", "5000", "--json")
+        again = deployment.run("init", "--tokens-above", str(AHEAD_OF_THE_CLOCK), "--json")
     assert again.code == exit_codes.OK, again.err
     assert again.json == created | {"founded": False}
 

@@ -63,8 +63,8 @@ def check_tokens(cluster: ProbedCluster) -> list[Finding]:
         "before they jumped would restore lower ones"
     )
     remedy = (
-        "correct any wrong clock, and take a new backup unless you have one since then. Until the clock catches up, "
-        "restore no backup from before the jump or the last restore, and revert to no snapshot"
+        "unless you chose them with --tokens-above, correct any wrong clock, and take a new backup. Until the clock "
+        "catches up, restore no backup from before the jump or the last restore, and revert to no snapshot"
     )
     return [Finding(WARNING, TOKENS, text, remedy)]
 
