@@ -82,6 +82,7 @@ def test_threads_patched_by_eventlet_are_refused_with_a_remedy(node: Embedded) -
 
 
 def test_green_threads_of_an_unknown_library_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(sys.modules, "eventlet", raising=False)  # another test may have imported it
     monkeypatch.setattr("_thread.start_new_thread", lambda *_: 1 / 0)
     monkeypatch.setattr("threading.Thread.start", lambda thread: thread.run())  # on the caller's own thread
     monkeypatch.setattr("threading.Thread.join", lambda _: None)
