@@ -3,6 +3,7 @@
 x-secure: &secure
   environment:
     LESSOR_SECRET: ${LESSOR_SECRET:?run make up SECURE=1, which prints how to set it}
+    LESSOR_INSECURE: "no"
 
 services:
   node1: *secure

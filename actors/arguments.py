@@ -12,6 +12,7 @@ from ..core.durations import to_seconds
 from ..core.endpoints import parse_cluster
 from ..core.errors import BadRequest, LessorError
 from ..core.extras import explain_install
+from ..core.variables import parse_switch
 from ..storage.failures import DirectoryInUse
 from ..storage.postgresql_url import PostgresqlUrl
 from ..storage.store_spec import CustomStore, resolve_store
@@ -25,6 +26,7 @@ _ARGUMENT_OF_FLAG: Final = {
     "--data": "data=",
     "--http-host": "http_host=",
     "--http-port": "http_port=",
+    "--insecure": "insecure=True",
     "--join": "join=True",
     "--keys": "keys=",
     "--node-id": "node_id=",
@@ -69,6 +71,16 @@ def find_keys(directory: Path | None) -> Path | Secret | None:
         return find_node_keys(directory)
     except BadRequest as error:
         raise reword(error) from None
+
+
+def find_insecure(insecure: Any) -> bool:
+    """Return the argument if it is given, and otherwise the value of LESSOR_INSECURE."""
+    if insecure is not None:
+        return bool(validate_type("insecure", insecure, bool))
+    try:
+        return parse_switch(os.environ.get("LESSOR_INSECURE") or "off")
+    except ValueError as error:
+        raise BadRequest(f"LESSOR_INSECURE {error}") from None
 
 
 def validate_members(cluster: Any, node_id: Any) -> dict[int, str]:

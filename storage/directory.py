@@ -101,7 +101,7 @@ class DataDirectory:
         path: Path | str,
         identity: Identity,
         *,
-        joins: bool = False,
+        joins: bool | Callable[[], bool] = False,
         store: StoreSpec | None = None,
         first_state: Callable[[int], StateMachine] | None = None,
         before_creating: Callable[[], None] = lambda: None,
@@ -112,6 +112,7 @@ class DataDirectory:
             path: the location of the directory.
             identity: the node that must own it.
             joins: if True and the directory is new, the node does not vote until a log entry makes it a member.
+                A function is asked only after `before_creating`.
             store: where to keep the journal and the lease state instead of SQLite: a string as for `--store`, or the
                 factory of a key-value store.
             first_state: given the incarnation, returns the lease state that a new directory starts with instead of an
@@ -127,7 +128,7 @@ class DataDirectory:
         """
         self.path: Final = Path(path)
         self.identity: Final = identity
-        self._is_joining = joins
+        self._is_joining = joins if callable(joins) else lambda: joins
         self._node_db = self.path / "node.db"
         self._lock_path = str(self.path / "lock")  # `check` runs after every commit, and `Path` is slow
         self._write_lock = threading.Lock()
@@ -235,7 +236,7 @@ class DataDirectory:
         if self._store.is_initialized():
             raise data_loss_error(self._node_db, self.identity.node, "is empty")
         owner = Owner(self.identity.cluster, self.identity.node, 1 + secrets.randbelow(INT_MAX))
-        self._stored_members = JOINED if self._is_joining else json.dumps(sorted(self.identity.members))
+        self._stored_members = JOINED if self._is_joining() else json.dumps(sorted(self.identity.members))
         with self._database.transaction:
             self._database.write_owner(owner)
             self._write_cluster(roster_sum=0)
@@ -247,7 +248,7 @@ class DataDirectory:
         Initialization is complete only once the node is in its own roster. Until then it has promised nothing, so files
         left over from an interrupted attempt are safe to delete.
         """
-        if self._is_joining:  # even if the interrupted attempt was not; this is saved with the roster
+        if self._is_joining():  # even if the interrupted attempt was not; this is saved with the roster
             self._stored_members = JOINED
         Journal.create(self._store, self._owner)
         LeaseTables.create(self._store, self._owner)

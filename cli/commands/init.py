@@ -17,7 +17,7 @@ from ..parser import Commands, Parser
 from ..polling import POLL_INTERVAL_S, POLL_TIMEOUT_S, Progress, poll_members
 from .status import describe_non_members, find_cluster_conflict, format_members
 
-SUMMARY: Final = "Initialize a cluster from nodes started with --join on empty data directories."
+SUMMARY: Final = "Initialize a cluster from nodes that are waiting on empty data directories."
 NOTES: Final = """
 The command waits until all members are running, can reach each other and have matching options, and returns once a
 leader is elected. It succeeds if the cluster already exists. Run it once, by hand: if every deployment ran it, a

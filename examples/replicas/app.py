@@ -26,7 +26,6 @@ import lessor
 NODE_ID = int(os.environ["NODE_ID"])
 NAME = f"replica{NODE_ID}"
 TTL_S = float(os.environ.get("TTL", "5"))
-JOIN = os.environ.get("JOIN", "").lower() in ("1", "true", "yes", "on")
 RETRY_DELAY_S = 1.0
 # Without a quorum, resigning takes this long. A shutdown must fit into Docker's grace period of 10 seconds.
 REQUEST_TIMEOUT_S = 2.0
@@ -68,10 +67,10 @@ def shut_down(_role: str, _error: BaseException) -> None:
 # Start the node here rather than in `lifespan`, where the server would bury any error in a traceback.
 try:
     node = lessor.embedded(
-        os.environ["DATA_DIR"], node_id=NODE_ID, cluster=os.environ["CLUSTER"], join=JOIN, on_failure=shut_down
+        os.environ["DATA_DIR"], node_id=NODE_ID, cluster=os.environ["CLUSTER"], join=True, on_failure=shut_down
     )
 except lessor.LessorError as error:
-    sys.exit(f"{NAME} cannot start: {error}\nIf its volume was lost, empty it and set JOIN=1; see compose.yaml.")
+    sys.exit(f"{NAME} cannot start: {error}\nIf its volume was lost, replace it as described in compose.yaml.")
 
 
 @asynccontextmanager

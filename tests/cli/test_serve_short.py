@@ -19,7 +19,7 @@ from lessor.testing.network import CLIENTS, Network
 from ..support.platforms import require_linux
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
-from .commands import UNKNOWN_HOST, Run, finish, lessor_process, read_until, run_process, serving
+from .commands import Run, finish, lessor_process, read_until, run_process, serving
 
 
 def short_form(data: Path, endpoint: str) -> list[str]:
@@ -34,15 +34,6 @@ def connect(endpoint: str) -> lessor.Client:
 def _never_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     """If a refusal is missing, fail before the node listens."""
     monkeypatch.setattr("lessor.cli.commands.serve.StopSignal", lambda **_: pytest.fail("the node is starting"))
-
-
-@pytest.mark.usefixtures("_never_starts")
-@pytest.mark.parametrize("host", ["*", "0.0.0.0", "::", "[::]", "0", "192.0.2.1", UNKNOWN_HOST])
-def test_without_a_secret_it_refuses_to_listen_beyond_loopback(host: str, run: Run, tmp_path: Path) -> None:
-    result = run("serve", "--data", str(tmp_path / "data"), "--bind", host)
-    assert result.code == exit_codes.USAGE
-    assert "export LESSOR_SECRET=$(openssl rand -hex 32)" in result.err
-    assert not (tmp_path / "data").exists()
 
 
 @pytest.mark.usefixtures("_never_starts")

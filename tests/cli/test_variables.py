@@ -14,7 +14,7 @@ from lessor.core.variables import SETTINGS, describe_unknown, find_unknown
 
 from ..support.project import PACKAGES, ROOT, python_files
 
-MISTAKES = {"LESSOR_NAMESPCE": "hunter2", "LESSOR_BANANA": "hunter2", "LESSOR_JOIN": ""}
+MISTAKES = {"LESSOR_NAMESPCE": "hunter2", "LESSOR_BANANA": "hunter2"}
 WARNING = "ignoring the unknown environment variable LESSOR_NAMESPCE; did you mean LESSOR_NAMESPACE?"
 
 
@@ -103,7 +103,6 @@ def test_commands_warn_once(tmp_path, command, is_thorough):
     printed = run("-m", "lessor", *[word.format(tmp_path) for word in command])
     assert printed.count(WARNING) == 1
     assert ("LESSOR_BANANA" in printed) == is_thorough
-    assert ("LESSOR_JOIN, which is empty" in printed) == is_thorough
 
 
 def test_a_json_log_gets_the_warning_as_a_record():

@@ -10,13 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from ..support.one_server import typed
 from ..support.waiting import until
 
 pytestmark = [pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(600)]
 
 SOON_S = 120
-JOIN = "LESSOR_JOIN=true"
+NO_JOIN = "--env=LESSOR_JOIN=false"
 LOCK = ("lock", "payouts", "--endpoints", "lessor://locks/shop")
 
 HOLDER = """
@@ -170,17 +169,15 @@ def start_holder(network: Network) -> str:
 
 
 def test_neither_a_rolling_deploy_nor_a_lost_volume_gives_a_second_holder(network: Network) -> None:
-    assert f"--env {JOIN}" in typed("docker run --detach --name lessor"), "this is the recommended set-up"
-
     def assert_no_grant(*endpoints: str) -> None:
         code, output = network.run(*LOCK, *endpoints, "--timeout=5", "--", "echo", "second holder")
         assert (code in (120, 121), "second holder" in output) == (True, False), output
 
-    old = start_server(network, f"--env={JOIN}")
+    old = start_server(network)
     docker("exec", old, "lessor", "init", "--request-timeout=2m")
     start_holder(network)
 
-    new = start_server(network, f"--env={JOIN}")
+    new = start_server(network)
     assert_no_grant()
     assert_no_grant("--endpoints", f"lessor://{new}/shop")
 
@@ -193,13 +190,13 @@ def test_neither_a_rolling_deploy_nor_a_lost_volume_gives_a_second_holder(networ
 
 
 @pytest.mark.parametrize("is_rolling", [False, True])
-def test_after_the_two_command_start_the_holder_warns_of_a_new_server(network: Network, *, is_rolling: bool) -> None:
-    old = start_server(network)
+def test_without_the_wait_for_init_the_holder_warns_of_a_new_server(network: Network, *, is_rolling: bool) -> None:
+    old = start_server(network, NO_JOIN)
     holder = start_holder(network)
     if is_rolling:
-        start_server(network)
+        start_server(network, NO_JOIN)
     docker("rm", "--force", "--volumes", old)
     if not is_rolling:
-        start_server(network)
+        start_server(network, NO_JOIN)
     log = wait_for_log(holder, "replaced")
     assert any(re.match(r"lessor\S* WARNING .*replaced", line) for line in log.splitlines()), log

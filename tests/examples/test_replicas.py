@@ -43,6 +43,12 @@ class Replicas:
         self.running[node] = self.stack.enter_context(process)
         self.stack.callback(process.kill)
 
+    def start_all(self) -> None:
+        for node in self.listeners:
+            self.start(node)
+        result = run_process("init", "--endpoints", ",".join(parse_cluster(self.cluster).values()))
+        assert result.code == 0, result.err
+
     def get(self, node: int, path: str) -> dict:
         status, body = get(f"http://{HOST}:{self.listeners[node].getsockname()[1]}{path}")
         assert status in (200, 503)
@@ -67,8 +73,7 @@ def replicas(tmp_path: Path) -> Iterator[Replicas]:
 
 @pytest.mark.deep
 def test_another_replica_takes_over_when_the_primary_is_killed_or_its_node_fails(replicas: Replicas) -> None:
-    for node in replicas.listeners:
-        replicas.start(node)
+    replicas.start_all()
     first, first_token = replicas.wait_for_primary()
     killed = replicas.running.pop(first)
     killed.kill()
@@ -86,8 +91,7 @@ def test_another_replica_takes_over_when_the_primary_is_killed_or_its_node_fails
 
 @pytest.mark.deep
 def test_a_replica_that_lost_its_volume_can_rejoin(replicas: Replicas, capfd: pytest.CaptureFixture[str]) -> None:
-    for node in replicas.listeners:
-        replicas.start(node)
+    replicas.start_all()
     replicas.wait_for_primary()
     endpoints = parse_cluster(replicas.cluster)
     replicas.running[2].kill()
@@ -100,7 +104,7 @@ def test_a_replica_that_lost_its_volume_can_rejoin(replicas: Replicas, capfd: py
     assert "replica2 cannot start: " in errors
     assert "Traceback" not in errors
 
-    replicas.start(2, JOIN="1")
+    replicas.start(2)
     assert replicas.get(2, "/primary") == {}  # this waits until the replica has started
     result = run_process("member", "replace", "2", "--endpoints", f"{endpoints[1]},{endpoints[3]}")
     assert result.code == 0, result.err
