@@ -45,8 +45,8 @@ class Installed(NamedTuple):
     """The ID of the cluster that a backup has replaced, or 0 if that is unknown."""
 
 
-def install_backup(target: Target, state: StateMachine, source: str, cluster: str, nodes: list[int]) -> Installed:
-    """Make a single server start from `state`. `cluster` and `nodes` describe where the backup was taken."""
+def install_backup(target: Target, state: StateMachine, source: str, cluster: str, *, is_cluster: bool) -> Installed:
+    """Make a single server start from `state`. `cluster` and `is_cluster` describe where the backup was taken."""
     if target.cluster and len(target.cluster) > 1:
         raise WrongDirectory(
             f"--cluster has several nodes, but a backup and --data make one server. "
@@ -58,8 +58,8 @@ def install_backup(target: Target, state: StateMachine, source: str, cluster: st
         last_known = read_last_known(target.data, staging)
         node_id = target.node_id or (occupant.owner.node if occupant else 1)
         # A server without --cluster is node 1. So even if all its states are damaged, a cluster cannot become two.
-        if not target.cluster and (len(nodes) > 1 or node_id != 1 or len(last_known.members) > 1):
-            subject = "the backup is from" if len(nodes) > 1 else f"{target.data} is for node {node_id} of"
+        if not target.cluster and (is_cluster or node_id != 1 or len(last_known.members) > 1):
+            subject = "the backup is from" if is_cluster else f"{target.data} is for node {node_id} of"
             advice = advise_replacing_first(node_id if target.node_id or occupant else None)
             raise WrongDirectory(
                 f"{subject} a cluster. {advice}. {_USE_PARTS}. To replace the whole cluster with one server, stop "

@@ -157,10 +157,6 @@ def _validate_members(cluster: ClusterStatus, reference: StatusResponse) -> None
         status = node.response
         if status is None:
             continue
-        if not status.incarnation:
-            raise _InitFailed(
-                f"the node at {node.endpoint} is running a release that predates `lessor init`; upgrade it"
-            )
         if all(member.node != status.node for member in reference.members):
             raise _InitFailed(
                 f"node {status.node} at {node.endpoint} is missing from --cluster on node {reference.node}; "

@@ -101,6 +101,11 @@ class StateHeader:
         """Whether the cluster was restored from a backup. Nothing else makes session numbers jump."""
         return self.last_session >= limits.RESTORE_COUNTER_GAP
 
+    @property
+    def has_several_members(self) -> bool:
+        """Whether there are known to be several. Only a missing founder leaves them unrecorded at the baseline."""
+        return len(self.members.voters) > 1 or (not self.members.voters and self.version >= versions.BASELINE)
+
 
 @wire(121)
 @value

@@ -122,7 +122,7 @@ def test_a_member_that_lost_its_data_is_replaced(site):
 
 
 def test_tokens_that_are_too_low_are_raised_by_a_restore(site):
-    init = ("init", "--tokens-above", "5000000")
+    init = ("init", "--tokens-above", str(site.last_token + 1_000))
     assert "restoring a fresh backup" in site.run(*init).err
     site.backup += ".fresh"
     site.succeed("backup", site.backup)

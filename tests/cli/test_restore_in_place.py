@@ -206,6 +206,15 @@ def test_a_cluster_is_restored_from_its_parts_but_not_node_by_node(run):
 
 
 @pytest.mark.slow
+def test_a_cluster_with_an_absent_founder_is_not_restored_node_by_node_either(run):
+    with LocalCluster(3) as cluster:
+        cluster.start(1, 2)
+        cluster.wait_for_leader()
+        assert run("backup", "three", "--endpoints", cluster.endpoints).code == 0
+    assert "separate clusters" in run("restore", "three", "--data", "empty", *ONE[2:]).err
+
+
+@pytest.mark.slow
 def test_a_local_directory_says_how_to_finish_a_restore(run):
     def read():
         try:
