@@ -55,7 +55,7 @@ def read_token(path: str | None) -> str | None:
     if path is None:
         token = os.environ.get(TOKEN_ENV_VAR)
         if token == "":  # probably expanded from an unset variable; do not silently disable authentication
-            raise BadRequest(f"{TOKEN_ENV_VAR} is empty; unset it to serve without an access token")
+            raise BadRequest(f"{TOKEN_ENV_VAR} is empty; unset it, or set it to the output of `openssl rand -hex 32`")
         return None if token is None else validate_token(token)
     try:
         with Path(path).open("rb") as file:
@@ -64,6 +64,15 @@ def read_token(path: str | None) -> str | None:
     except OSError as error:
         raise BadRequest(f"cannot read the access token {path}: {error.strerror}") from None
     return validate_token(token.strip())
+
+
+def derive_login_code(token: str) -> str:
+    """Return a code that logs one browser in, and does not reveal the token.
+
+    A URL must not carry the token itself: browsers remember URLs, and a link that is clicked in a terminal becomes
+    part of the browser's command line, which other users can read.
+    """
+    return _sign(token, "login code")[:32]
 
 
 class Authenticator:
@@ -76,8 +85,9 @@ class Authenticator:
     def __init__(self, token: str, clock: Callable[[], float] = time.time) -> None:
         self._token = validate_token(token)
         self._clock = clock
+        self._is_login_code_used = False
         # Browsers share cookies across a host's ports, so services with different tokens need different cookie names.
-        self._cookie_name = f"lessor-{self._sign('name')[:8]}"
+        self._cookie_name = f"lessor-{_sign(token, 'name')[:8]}"
         self._failed_attempts = 0
         self._last_warning_at = -math.inf
         self.routes = [Route("/login", self.log_in, methods=["POST"]), Route("/logout", self.log_out, methods=["POST"])]
@@ -93,12 +103,14 @@ class Authenticator:
         return self._clock() < int(expiry)  # the signature guarantees that it is a number
 
     async def log_in(self, request: Request) -> Response:
-        """Exchange the access token for a login cookie."""
+        """Exchange the access token, or the unused login code, for a login cookie."""
         try:
-            token = get_string(await read_json_body(request, "token"), "token")
+            token = get_string(await read_json_body(request, "token"), "token").strip()
         except BadRequest as error:
             return error_response(error)
-        if not _constant_time_equals(token.strip(), self._token):
+        if not self._is_login_code_used and _constant_time_equals(token, derive_login_code(self._token)):
+            self._is_login_code_used = True
+        elif not _constant_time_equals(token, self._token):
             return self.reject_token(request)
         expiry = str(int(self._clock()) + limits.WEB_LOGIN_S_MAX)
         response = JSONResponse({"logged_in": True})
@@ -135,10 +147,7 @@ class Authenticator:
         )
 
     def _sign_expiry(self, expiry: str) -> str:
-        return self._sign(f"login until {expiry}")
-
-    def _sign(self, message: str) -> str:
-        return hmac.new(self._token.encode(), f"lessor web: {message}".encode(), hashlib.sha256).hexdigest()
+        return _sign(self._token, f"login until {expiry}")
 
 
 class AuthMiddleware:
@@ -159,6 +168,10 @@ class AuthMiddleware:
                 await reject(response, scope, receive, send)
                 return
         await self._app(scope, receive, send)
+
+
+def _sign(token: str, message: str) -> str:
+    return hmac.new(token.encode(), f"lessor web: {message}".encode(), hashlib.sha256).hexdigest()
 
 
 def _unauthorized(message: str) -> Response:

@@ -5,13 +5,13 @@ import { redraw } from "./view.js";
 /** Browsers limit how often a page may rewrite its URL, and dragging the timeline would exceed that limit. */
 const REPLACE_DELAY_MS = 150;
 
-let url = new URL(location.href);
+let url = readUrl();
 let replaceTimer = null;
 
 export function startRouter() {
   addEventListener("popstate", () => {
     clearTimeout(replaceTimer);
-    url = new URL(location.href);
+    url = readUrl();
     redraw();
   });
   document.addEventListener("click", followLink);
@@ -54,6 +54,11 @@ export function replaceParams(changes) {
   clearTimeout(replaceTimer);
   replaceTimer = setTimeout(flushUrl, REPLACE_DELAY_MS);
   redraw();
+}
+
+/** The fragment is no part of the view, and may hold a login code that must not be written back. */
+function readUrl() {
+  return Object.assign(new URL(location.href), { hash: "" });
 }
 
 function flushUrl() {
