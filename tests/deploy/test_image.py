@@ -104,7 +104,7 @@ def test_a_container_is_healthy_while_its_command_responds(network: Network) -> 
     servers = [
         network.start("serve", "--port", "8080", "--join", options=options),
         network.start("serve", "--node-id", "2", "--cluster", members, options=(*options, "--init")),
-        network.start("web", "--port", "8081", options=options),
+        network.start("web", "--anonymous", "--port", "8081", options=options),
     ]
     other = network.start(*LOCK[:2], "--endpoints", "127.0.0.1:1", "--", "true", options=options)
     for container in (*servers, other):
@@ -116,7 +116,9 @@ def test_a_container_is_healthy_while_its_command_responds(network: Network) -> 
     wait_for_health(servers[0], "healthy")
 
 
-@pytest.mark.parametrize("command", [("serve",), ("web",), ("init", "--request-timeout", "10m"), ("watch", "x")])
+@pytest.mark.parametrize(
+    "command", [("serve",), ("web", "--anonymous"), ("init", "--request-timeout", "10m"), ("watch", "x")]
+)
 def test_a_container_stops_however_early_it_is_told_to(network: Network, command: tuple[str, ...]) -> None:
     container = network.start(*command, options=("--cpus=0.2",))  # so that the signal arrives while Python starts
     docker("stop", f"--time={SOON_S}", container)
@@ -141,7 +143,7 @@ def test_every_port_listens_in_the_address_families_that_the_host_has(
         subprocess.run(["nsenter", "--target", str(state["State"]["Pid"]), "--net", "sh", "-ec", flush], check=True)
     addresses = {"nothing": [ipv4, ipv6], "IPv4 addresses": [ipv6]}.get(lacking, [ipv4])
     environment = ("--env", f"LESSOR_ENDPOINTS={addresses[-1]}:7411")
-    docker("exec", "--detach", *environment, server, "lessor", "web", "--host", "*")
+    docker("exec", "--detach", *environment, server, "lessor", "web", "--host", "*", "--anonymous")
     client = network.start("infinity", options=("--entrypoint=sleep",))
     for address in addresses:
         docker("exec", client, "lessor", "lock", "x", "--endpoints", f"{address}:7411", "--timeout=60", "--", "true")

@@ -143,7 +143,7 @@ class Shell(Route):
 class _Web(Route):
     def __init__(self, stack: ExitStack, url: str, key: Path) -> None:
         super().__init__(stack, url, key)
-        _, address = stack.enter_context(run_web_process(url, "--key", str(key), "--port", "0"))
+        _, address = stack.enter_context(run_web_process(url, "--key", str(key), "--anonymous", "--port", "0"))
         self.web = WebClient(int(address.strip("/").rpartition(":")[2]))
 
 

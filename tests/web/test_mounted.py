@@ -3,6 +3,7 @@
 import json
 import threading
 
+import pytest
 import uvicorn
 
 import lessor
@@ -13,7 +14,9 @@ from ..support.waiting import until
 from .conftest import WebClient
 
 
-def test_the_application_can_be_mounted_in_another_one(service: str) -> None:
+def test_the_application_can_be_mounted_in_another_one(service: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LESSOR_ACCESS_TOKEN", "t0ken-of-the-tests")
+    bearer = {"Authorization": "Bearer t0ken-of-the-tests"}
     names: dict[str, object] = {}
     manual.run([manual.example("from starlette", "Mount(")], names, service)
     port = free_port()
@@ -23,8 +26,9 @@ def test_the_application_can_be_mounted_in_another_one(service: str) -> None:
     try:
         until(lambda: server.started or not thread.is_alive(), "the web server has started")
         for path in ("/locks/", "/locks/static/main.js", "/locks/api/nodes"):
-            assert WebClient(port).request("GET", path)[0] == 200
-        with WebClient(port).websocket(path="/locks/v1") as client:
+            assert WebClient(port).request("GET", path, headers=bearer)[0] == 200
+        assert WebClient(port).request("DELETE", "/locks/api/leases/1")[0] == 401
+        with WebClient(port).websocket(path="/locks/v1", additional_headers=bearer) as client:
             client.send('{"action": "lock", "resources": [{"type": "write", "path": ["mounted"]}]}')
             token = json.loads(client.recv(timeout=60))["token"]
     finally:
