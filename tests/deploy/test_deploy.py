@@ -131,7 +131,16 @@ def test_the_nodes_on_one_machine_wait_for_init(monkeypatch: pytest.MonkeyPatch)
     endpoints = parse_node_options(monkeypatch, init["command"], init["environment"]).endpoints
     for node in range(1, 6):
         options = parse_node_options(monkeypatch, ["serve"], services[f"node{node}"]["environment"])
-        assert (options.join, list(options.cluster.values())) == (True, list(endpoints))
+        assert (options.join, options.bind, list(options.cluster.values())) == (None, "*", list(endpoints))
+
+
+def test_the_open_cluster_on_one_machine_is_published_only_there() -> None:
+    services = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
+    ports = [port for service in services.values() for port in service.get("ports", ())]
+    assert ports
+    assert all(port.startswith("127.0.0.1:") for port in ports)
+    secure = yaml.safe_load((ROOT / "compose.secure.yaml").read_text())["services"]
+    assert {secure[f"node{node}"]["environment"]["LESSOR_INSECURE"] for node in range(1, 6)} == {"no"}
 
 
 def test_the_recommended_disk_never_raises_the_alert() -> None:
@@ -146,15 +155,22 @@ def test_the_recommended_disk_never_raises_the_alert() -> None:
     assert int(claimed) >= int(enough)
 
 
-def test_a_cluster_from_before_the_secret_still_starts_with_these_files() -> None:
-    """Its .env and its Kubernetes namespace have no secret, and its volume must keep its name."""
+def test_an_open_cluster_can_use_these_files_only_with_the_override() -> None:
+    """Its .env has no secret, and its volume must keep its name."""
     compose = yaml.safe_load(COMPOSE.read_text())
-    assert compose["services"]["lessor"]["environment"]["LESSOR_SECRET"] == "${LESSOR_SECRET:-}"
+    environment = compose["services"]["lessor"]["environment"]
+    assert environment["LESSOR_SECRET"] == "${LESSOR_SECRET:-}"
+    assert environment["LESSOR_INSECURE"] == "${LESSOR_INSECURE:-false}"
     assert compose["volumes"] == {"data": None}
     assert "LESSOR_SECRET" not in (DEPLOY / "systemd/lessor.service").read_text()
-    *_, nodes = yaml.safe_load_all((DEPLOY / "kubernetes/lessor.yaml").read_text())
-    (secret,) = (item for item in nodes["spec"]["template"]["spec"]["containers"][0]["env"] if "valueFrom" in item)
-    assert secret["valueFrom"]["secretKeyRef"]["optional"]
+
+
+@pytest.mark.parametrize("manifest", ["lessor.yaml", "single.yaml"])
+def test_a_pod_does_not_start_without_its_secret(manifest: str) -> None:
+    *_, nodes = yaml.safe_load_all((DEPLOY / "kubernetes" / manifest).read_text())
+    variables = {item["name"]: item for item in nodes["spec"]["template"]["spec"]["containers"][0]["env"]}
+    assert variables["LESSOR_SECRET"]["valueFrom"] == {"secretKeyRef": {"name": "lessor-secret", "key": "secret"}}
+    assert "LESSOR_INSECURE" not in variables
 
 
 @pytest.mark.slow

@@ -108,7 +108,7 @@ class Terminal(ExitStack):
         super().__init__()
         self.monkeypatch = monkeypatch
         self.is_cluster = False
-        self.stand_ins = {"/var/lib/lessor": "data", "--bind '*'": "--bind 127.0.0.1"}
+        self.stand_ins = {"/var/lib/lessor": "data", "--bind '*'": "--bind 127.0.0.1 --join"}
         """The manual's paths, addresses and tokens, and what replaces them in commands and in their output."""
 
     def export(self, **variables: str) -> None:
