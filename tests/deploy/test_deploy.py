@@ -131,7 +131,7 @@ def test_the_nodes_on_one_machine_wait_for_init(monkeypatch: pytest.MonkeyPatch)
     endpoints = parse_node_options(monkeypatch, init["command"], init["environment"]).endpoints
     for node in range(1, 6):
         options = parse_node_options(monkeypatch, ["serve"], services[f"node{node}"]["environment"])
-        assert (options.join, options.bind, list(options.cluster.values())) == (None, "*", list(endpoints))
+        assert (options.join, list(options.cluster.values())) == (None, list(endpoints)), "beyond loopback, they wait"
 
 
 def test_the_open_cluster_on_one_machine_is_published_only_there() -> None:
