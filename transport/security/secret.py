@@ -101,6 +101,13 @@ def parse_secret(text: str, source: str) -> Secret:
     require_curve()
     if is_key_text(text):
         raise BadRequest(f"{source} holds a client's key, not the secret; put the key in LESSOR_KEY instead")
+    for number, line in enumerate(text.split("\n"), start=1):
+        if _has_comment(line):  # skipping it would change the keys of a cluster that already uses it as a secret
+            raise BadRequest(
+                f"line {number} of the secret in {source} has a comment, which would be a secret that anyone can "
+                "guess; delete the comment. If a cluster already runs with it, first rotate it out, as the changelog "
+                'describes under "Upgrading"'
+            )
     values = [value for part in re.split("[,\n]", text) if (value := part.strip())]
     shortest, minimum = min(map(len, values), default=0), limits.SECRET_CHARACTERS_MIN
     if mistake := next(filter(None, map(_describe_mistake, [text.strip(), *values] if values else [])), ""):
@@ -114,6 +121,19 @@ def parse_secret(text: str, source: str) -> Secret:
     else:
         problem = f"must have at least {minimum} characters to resist guessing, but it has {shortest}"
     raise BadRequest(f"the secret in {source} {problem}; use the cluster's, or generate one: {GENERATE_COMMAND}")
+
+
+def _has_comment(line: str) -> bool:
+    """Return whether a value starts like a comment, and is prose or a ruler rather than a random secret.
+
+    Spaces around a comma do not count, because the comma may separate the two secrets of a rotation.
+    """
+    values = [part.strip() for part in line.replace("\ufeff", "").split(",")]  # a variable may retain a file's BOM
+    return any(
+        value.startswith(("#", ";"))
+        and (not any(map(str.isalnum, value)) or any(len(rest.split()) > 1 for rest in values[index:]))
+        for index, value in enumerate(values)
+    )
 
 
 def _describe_mistake(value: str) -> str:
