@@ -9,9 +9,10 @@ from .. import exit_codes
 from ..connection import connect_client
 from ..name_hints import connect_for_name
 from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields
-from ..options import add_all_namespaces, describe_scope, setup_client_command
+from ..options import add_all_namespaces, describe_scope, recommend, setup_client_command
 from ..output import print_json, print_list, printable
 from ..parser import Commands, Parser
+from ..removals import report_removal
 
 PIN_SUMMARY = "Pin a name so that the leases on it do not expire."
 PIN_NOTES = """
@@ -35,6 +36,7 @@ lessor pins --json | jq -r '.pins[].name'
 """
 HEADER = ["NAMESPACE", "NAME", "PINNED BY"]
 CODES = "0 2 74 121 128+N"
+UNPIN_CODES = "0 1 2 74 121 128+N"
 
 
 def register(commands: "Commands[Parser]") -> None:
@@ -49,7 +51,8 @@ def register(commands: "Commands[Parser]") -> None:
             summary=summary,
             notes=notes + PATH_HELP,
             examples=examples,
-            codes=CODES,
+            codes=UNPIN_CODES if name == "unpin" else CODES,
+            failure="ENTITY has no pin on NAME" if name == "unpin" else "",
         )
         add_name_argument(parser, "the pinned name", ("ENTITY", "the pin's owner"))
         setup_client_command(parser, run)
@@ -61,13 +64,20 @@ def register(commands: "Commands[Parser]") -> None:
 def run_pin(options: argparse.Namespace) -> int:
     with connect_for_name(options) as client:
         changed = client.pin(get_path(options), options.entity)
-    return _report(options, "pinned" if changed else "already pinned", changed=changed)
+    if options.json:
+        print_json({**path_fields(options), "changed": changed})
+    else:
+        print(f"{'pinned' if changed else 'already pinned'}: {_describe(options)}")
+    return exit_codes.OK
 
 
 def run_unpin(options: argparse.Namespace) -> int:
     with connect_for_name(options) as client:
         changed = client.unpin(get_path(options), options.entity)
-    return _report(options, "unpinned" if changed else "was not pinned", changed=changed)
+    listing = recommend(options, "pins", namespace=options.namespace)
+    problem = "" if changed else f"was not pinned: {_describe(options)}; `{listing}` lists the pins"
+    fields = {**path_fields(options), "changed": changed}
+    return report_removal(options, fields, f"unpinned: {_describe(options)}", problem)
 
 
 def run_list(options: argparse.Namespace) -> int:
@@ -82,10 +92,5 @@ def _pin_to_json(pin: Pinned) -> dict[str, Any]:
     return {"name": pin.name, "path": list(pin.path), "namespace": pin.namespace, "entities": list(pin.entities)}
 
 
-def _report(options: argparse.Namespace, outcome: str, *, changed: bool) -> int:
-    if options.json:
-        print_json({**path_fields(options), "changed": changed})
-    else:
-        entity = printable(options.entity)
-        print(f"{outcome}: {format_shell_name(get_path(options))} in namespace {options.namespace!r} by {entity}")
-    return exit_codes.OK
+def _describe(options: argparse.Namespace) -> str:
+    return f"{format_shell_name(get_path(options))} in namespace {options.namespace!r} by {printable(options.entity)}"

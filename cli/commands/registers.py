@@ -19,11 +19,13 @@ from ..options import (
     non_empty_str,
     non_negative_int,
     positive_int,
+    recommend,
     recommend_here,
     setup_client_command,
 )
 from ..output import confirm, pluralize, print_error, print_json, print_list
 from ..parser import Commands, Parser
+from ..removals import report_removal
 
 SUMMARY = "Read and write registers: small values stored under a name and protected by fencing tokens."
 EXAMPLES = """
@@ -56,6 +58,8 @@ lessor register put nightly-report - --token 41 --version 3 < state.json
 """
 ERASE_SUMMARY = "Delete a register under the fencing token of a lease on NAME, or without a lease if --force is set."
 ERASE_NOTES = """
+The command fails if it finds no register to erase.
+
 --force requires the `manage` right and works even when the cluster is at its storage limit. With --below, registers
 are erased in batches of a few hundred; if the command is interrupted, run it again.
 """
@@ -194,12 +198,9 @@ def run_erase(options: argparse.Namespace) -> int:
             changed = client.erase_register(path, options.token, version=options.version)
     except (NotHeldError, VersionConflict) as error:
         return _report_rejection(options, error)
-    if options.json:
-        print_json({**path_fields(options), "changed": changed})
-    else:
-        outcome = "erased" if changed else "not found"
-        print(f"{outcome}: {_describe(options)}")
-    return exit_codes.OK
+    success = f"{'erased' if changed else 'not found'}: {_describe(options)}"
+    problem = "" if changed else _explain_absence(options, _describe(options))
+    return report_removal(options, {**path_fields(options), "changed": changed}, success, problem)
 
 
 def _purge(options: argparse.Namespace) -> int:
@@ -212,11 +213,17 @@ def _purge(options: argparse.Namespace) -> int:
             count = client.purge_registers(path, below=options.below, version=options.version)
     except VersionConflict as error:
         return _report_rejection(options, error)
-    if options.json:
-        print_json({**path_fields(options), "changed": count > 0, "erased": count})
-    else:
-        print(f"erased: {pluralize(count, 'register')} at {scope}")
-    return exit_codes.OK
+    fields = {**path_fields(options), "changed": count > 0, "erased": count}
+    problem = "" if count else _explain_absence(options, f"register at {scope}")
+    return report_removal(options, fields, f"erased: {pluralize(count, 'register')} at {scope}", problem)
+
+
+def _explain_absence(options: argparse.Namespace, target: str) -> str:
+    """Return the error for finding no register, or "" if `--version 0` says that none was expected."""
+    if options.version == 0:
+        return ""
+    listing = recommend(options, "register ls", namespace=options.namespace)
+    return f"nothing was erased: there is no {target}; `{listing}` lists the registers"
 
 
 def _describe(options: argparse.Namespace) -> str:

@@ -237,15 +237,15 @@ def test_allow_and_revoke_commands_never_exceed_the_requested_scope(
     operator.revoke_key("lea")
 
 
-def test_commands_warn_when_a_change_affects_no_client(single: Keyed, operator, capfd, monkeypatch) -> None:
+def test_commands_report_a_change_that_affects_no_client(single: Keyed, operator, capfd, monkeypatch) -> None:
     register_key(single, operator, "noah", "hold", under="nightly")
     monkeypatch.setenv("LESSOR_KEY", str(single.key("alice")))
     monkeypatch.setenv("LESSOR_ENDPOINTS", single.connect_to)
     typo = run_main(capfd, "keys", "revoke", "naoh")
-    assert (typo.code, typo.out) == (0, "nothing revoked: naoh\n")
-    assert "warning: nothing was revoked: the cluster has no client named 'naoh' (did you mean 'noah'?)" in typo.err
+    assert (typo.code, typo.out) == (1, "")
+    assert "nothing was revoked: the cluster has no client named 'naoh' (did you mean 'noah'?)" in typo.err
     inexact = run_main(capfd, "keys", "revoke", "noah", "--right", "hold", "--json")
-    assert (inexact.code, inexact.json["changed"]) == (0, False)
+    assert (inexact.code, inexact.json["changed"]) == (1, False)
     assert "nothing was revoked: 'noah' still has these rights: hold /nightly in default" in inexact.err
     assert "does not have this public key" in run_main(capfd, "keys", "revoke", "noah", "--public", "ab" * 32).err
     keyless = run_main(capfd, "keys", "allow", "naoh", "--right", "see")

@@ -93,7 +93,7 @@ def test_a_name_is_pinned_and_unpinned(cli: Run) -> None:
     assert cli("pins").out.splitlines()[1].split() == ["/users/42", "ops"]
     assert cli("pins", "--all").out.splitlines()[1].split() == ["default", "/users/42", "ops"]
     assert cli("unpin", "--path", "users/42", "ops", "--json").json["changed"] is True
-    assert "was not pinned" in cli("unpin", "--path", "users/42", "ops").out
+    check_refused(cli("unpin", "--path", "users/42", "ops"), "was not pinned")
     assert "nothing is pinned in namespace 'default'" in cli("pins").err
 
 
