@@ -64,15 +64,18 @@ def test_the_connection_of_an_endless_message_is_closed(port: GuardedPort, size:
         assert until(port.turn, "the other's message", interval=0.002)[0][1:] == [b"still served"]
 
 
-def test_a_message_without_a_known_source_is_read_while_a_connection_is_suspect(port: GuardedPort) -> None:  # P11
-    with port.peer() as suspect, RawPeer(port.number) as old:
+def test_a_message_without_a_known_source_is_read_while_a_connection_is_suspect(
+    port: GuardedPort, monkeypatch: pytest.MonkeyPatch
+) -> None:  # P11
+    with port.peer() as suspect, port.peer() as other:
         suspect.send(PART * 5)
         until(
             lambda: port.turn() is not None and len(port.guard._suspects),
             "the connection to become suspect",
             interval=0.002,
         )
-        old.send(b"\x01\x00" + b"\x06\x00hello")  # ZMTP 1.0: no greeting, an empty identity, and a message
+        monkeypatch.setattr(guard_module, "get_source_fd", lambda _: guard_module.UNKNOWN_FD)
+        other.send(zmtp_frame(b"hello"))
         assert until(port.turn, "the message", interval=0.002)[0][1:] == [b"hello"]
         assert len(port.guard._suspects) == 1
 

@@ -198,7 +198,6 @@ def test_a_monitor_reports_a_failed_a_new_and_a_lost_connection(context: Context
     "data",
     [
         b"",
-        b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n",
         b"\xff" * 100,
         GREETING.replace(b"NULL\0", b"PLAIN"),
         GREETING + zmtp_frame(b"a message before the handshake"),
@@ -215,6 +214,15 @@ def test_a_monitor_reports_failed_handshakes(context: Context, endpoint: str, da
     with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
         peer.send(data)
     until(has_failure, "the handshake failure", interval=0.005)
+
+
+def test_a_monitor_reports_the_end_of_a_connection_without_a_greeting(context: Context, endpoint: str) -> None:  # P11
+    """ZeroMQ refuses it before the handshake, so the disconnect is all that tells the guard to forget it."""
+    port = bind_router(context, endpoint)
+    monitor = monitor_port(port)
+    with RawPeer(int(endpoint.rpartition(":")[2])) as peer:
+        peer.send(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        until(lambda: zmq.EVENT_DISCONNECTED in dict(read_events(monitor)), "the disconnect", interval=0.005)
 
 
 def test_a_monitor_reports_no_failure_for_good_connections(context: Context, endpoint: str) -> None:

@@ -13,7 +13,7 @@ from typing import Final
 from ...core import limits
 
 UNKNOWN_FD: Final = -1
-"""ZeroMQ gives no descriptor for a ZMTP 1.0 peer, or for a Unix socket whose address the C library cannot format."""
+"""ZeroMQ gives no descriptor for a Unix socket whose address the C library cannot format."""
 
 
 class ClosureTracker:
