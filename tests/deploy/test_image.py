@@ -133,7 +133,7 @@ def test_every_port_listens_in_the_address_families_that_the_host_has(
         "IPv6 addresses": ("--sysctl=net.ipv6.conf.all.disable_ipv6=1", "--sysctl=net.ipv6.conf.lo.disable_ipv6=1"),
         "IPv6 sockets": (f"--security-opt=seccomp={tmp_path}/seccomp.json",),
     }.get(lacking, ())
-    server = network.start("serve", "--http-port", "7416", "--http-host", "*", options=options)
+    server = network.start("serve", "--no-join", "--http-port", "7416", "--http-host", "*", options=options)
     state = inspect(server)
     own = state["NetworkSettings"]["Networks"][network.name]
     ipv4, ipv6 = own["IPAddress"], f"[{own['GlobalIPv6Address']}]"

@@ -38,7 +38,7 @@ class WithoutDocker(OnHosts):
         return output
 
     def grow(self) -> None:
-        member = typed("lessor serve --node-id 1", "--join")
+        member = typed("lessor serve --node-id 1", "--bind")
         self.type(quoted("lessor member update 1 tcp://h1:7411"))
         for node in (2, 3):
             members = member.replace("--node-id 1", f"--node-id {node}")
@@ -48,7 +48,7 @@ class WithoutDocker(OnHosts):
         self._start("h1", member)
 
     def _start(self, host: str = "h1", command: str = "") -> None:
-        command = (command or typed("lessor serve --data /var/lib/lessor", "--join")).strip()
+        command = (command or typed("lessor serve --data /var/lib/lessor", "--bind")).strip()
         script = f". ./exports; echo $$ >{host}.pid; exec {command.replace('/var/lib/lessor', f'{host}.data')}"
         server = self.hosts.start(host, f"sh -ec {shlex.quote(script)}")
         until(lambda: " listens at " in self.hosts.log(host) or server.poll() is not None, "the server starts")

@@ -280,9 +280,14 @@ def test_a_rolling_update_of_an_application_hands_its_lock_over(cluster: Kuberne
         in_shop("delete", "deployments,pods", "--all")  # they would compete with the next test's jobs
 
 
-def test_jobs_take_turns_however_they_are_terminated(cluster: Kubernetes) -> None:
-    _, *without_secret = commands(INSTALL)  # as a cluster from before the secret
-    assert "leader" in cluster.shell("\n".join(without_secret), ROOT).stdout, "the last command shows the nodes"
+def test_jobs_take_turns_however_they_are_terminated(cluster: Kubernetes, tmp_path: Path) -> None:
+    """Runs without a secret, as the manual describes for a trusted network."""
+    _, _, *initialize = commands(INSTALL)
+    data = "- {name: LESSOR_DATA,"
+    manifest = tmp_path / "lessor.yaml"
+    manifest.write_text(MANIFEST.replace(data, f'- {{name: LESSOR_INSECURE, value: "true"}}\n            {data}'))
+    steps = [*commands("--from-literal=secret="), f"kubectl apply -f {manifest}", *initialize]
+    assert "leader" in cluster.shell("\n".join(steps), ROOT).stdout, "the last command shows the nodes"
 
     shop = Shop(cluster)
     shop.start("no-imports")

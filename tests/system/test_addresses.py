@@ -23,7 +23,7 @@ def hosts(tmp_path: Path) -> Iterator[Hosts]:
 
 
 def serve(hosts: Hosts, cluster: str, options: str = "") -> "subprocess.Popen[str]":
-    return hosts.start("h1", f"lessor serve --node-id 1 --cluster {cluster} --data data {options}")
+    return hosts.start("h1", f"lessor serve --node-id 1 --cluster {cluster} --data data --insecure --no-join {options}")
 
 
 def wait_for_log(hosts: Hosts, text: str) -> None:
