@@ -97,7 +97,9 @@ class CatchUp:
         if applied_upto >= chosen_upto or source == self._node:
             self.wake_at_ms = self.download = None
             self._prefers_leader = False
-            self._timeout_count = self._attempts = self._part_bytes = self._snapshot_source = 0
+            self._timeout_count = self._attempts = self._part_bytes = 0
+            if membership.is_voter:  # any other node is sent no entries, so it is about to fall behind again
+                self._snapshot_source = 0
             return
         self.remind_source(now_ms, effects)
         if has_response:
