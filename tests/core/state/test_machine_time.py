@@ -13,6 +13,7 @@ from lessor.core.wire.events import KINDS
 from lessor.core.wire.results import ClaimPhase, ClaimStatus
 
 from ...support import leases as leases_support
+from ...support.backlogs import drain
 from ...support.leases import StateDriver, check_consistent, check_nothing_overdue, claim, sample_history
 
 HELD, GONE = ClaimPhase.HELD, ClaimPhase.GONE
@@ -114,6 +115,7 @@ def test_a_hundred_thousand_short_lived_names_leave_nothing_behind(monkeypatch: 
         leases.notices.clear()
     leases.elapsed_ms += 100
     leases.execute(anna, Ping(()), acked_below=leases.last_number + 1)
+    drain(leases)
     assert leases.state.header.last_token == 100_000
     assert longest < 4000
     assert len(leases.state.claims.queues) == len(leases.state.claims.by_number) == leases.state.held == 0

@@ -10,7 +10,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.errors import Malformed
+from lessor.core.errors import ForeignDatabase, Malformed
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.persistence.saving import to_primitives
 from lessor.core.state.records import StateHeader
@@ -471,11 +471,11 @@ def test_a_state_restored_from_tampered_records_is_consistent() -> None:  # P11
             other, at = rng.choice(numbers)
             where[index] = rng.choice((other[at], where[index] + 1, max(where[index] - 1, 0), 0))
         if rng.random() < 0.2:
-            rows = rng.choice(parts[1:])
+            rows = rng.choice([part for part in parts[1:] if part])
             del rows[rng.randrange(len(rows))]
         try:
             state = StateMachine.restore(dumps(parts))
-        except Malformed:
+        except (Malformed, ForeignDatabase):  # the second is for a state version from the future
             continue
         restored += 1
         try:
