@@ -184,7 +184,9 @@ def _format_state_summary(cluster: ClusterStatus) -> str:
     counts = ", ".join(pluralize(getattr(latest, name), name.removesuffix("s")) for name in OBJECT_COUNTS)
     counts += f", {pluralize(latest.counter('marks'), 'mark')}"
     version = f"state version {latest.state_version}"
-    if latest.state_version < versions.BASELINE:
+    if not latest.applied_upto:
+        version = "no state yet"
+    elif latest.state_version < versions.BASELINE:
         version += f", but clients need {versions.BASELINE} or later; start or upgrade every member"
     elif latest.state_version < versions.LATEST:
         version += f", will upgrade to {versions.LATEST} once every node supports it and has responded"

@@ -81,7 +81,9 @@ def test_waiting_nodes_become_a_cluster_once_and_a_lost_one_waits_to_be_replaced
     early = deployment.run("init", timeout=0.5)
     assert early.code == exit_codes.FAILED
     assert "has not heard from node" in early.err
-    assert "start and query the other nodes" in deployment.run("status").err
+    status = deployment.run("status")
+    assert "start and query the other nodes" in status.err
+    assert "state version" not in status.out, "an empty node has none, and needs no upgrade"
     deployment.start(3, joins=True)
     first = deployment.run("init", "--tokens-above", str(AHEAD_OF_THE_CLOCK), "--json").json
     assert (first["founded"], first["members"]) == (
