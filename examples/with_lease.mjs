@@ -4,13 +4,15 @@
 // The TTL must be several seconds, because the last second is kept in hand. See docs/reference/web.md#keeping-a-lease.
 
 const api = "http://127.0.0.1:9009/api/leases";
+const accessToken = globalThis.process?.env.LESSOR_ACCESS_TOKEN; // in a browser, put the token here
+const headers = accessToken ? { Authorization: `Bearer ${accessToken}` } : {};
 
 export async function withLease(request, work) {
   const stop = new AbortController(), { signal } = stop;
   let timer, cause, due, deadline = 0;
   async function post(url, body) {
     const sent = performance.now();
-    const response = await fetch(url, { method: "POST", body: JSON.stringify(body), signal });
+    const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(body), signal });
     const reply = await response.json().catch(() => ({ error: response.statusText }));
     if (!reply.token) throw Object.assign(new Error(reply.error), reply);
     deadline = Math.max(deadline, sent + (reply.waited + reply.expires_in) * 1000 - 1000); // a second in hand
@@ -37,7 +39,7 @@ export async function withLease(request, work) {
     stop.abort();
     clearInterval(renewals);
     clearTimeout(timer);
-    released = await fetch(`${api}/${token}`, { method: "DELETE", signal: AbortSignal.timeout(2000) })
+    released = await fetch(`${api}/${token}`, { method: "DELETE", headers, signal: AbortSignal.timeout(2000) })
       .then(async (response) => (await response.json()).released)
       .catch(() => undefined); // the lease then expires by itself
   }

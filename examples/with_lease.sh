@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs ./report.sh under a lease from `lessor web`, and renews the lease every 10 seconds. If renewals keep failing, it
 # stops the job and its child processes before the lease expires. If the lease was lost, it fails even if the job
-# succeeded. See docs/reference/web.md#keeping-a-lease.
+# succeeded. It sends $LESSOR_ACCESS_TOKEN, if that is set. See docs/reference/web.md#keeping-a-lease.
 #
 # If you kill this script while it is still waiting for the lock, its curl process keeps waiting, and may get the lock.
 # No job runs then, and the lock is free again after its TTL.
@@ -9,9 +9,12 @@
 : "${BASH:?run this script with bash}"
 api=http://127.0.0.1:9009/api/leases ttl=30 every=10
 
+call() {  # passes the access token on stdin, because other users can read a command line
+  printf %s "${LESSOR_ACCESS_TOKEN:+Authorization: Bearer $LESSOR_ACCESS_TOKEN}" | curl -H @- "$@"
+}
 post() {  # URL BODY TIMEOUT. On success, it moves the deadline, keeping 5 seconds in hand
   sent=`date +%s`  # in backquotes, because Bash 5.2 can lose a signal while it expands $(...)
-  reply=`curl -sS --fail-with-body --max-time "$3" -d "$2" "$1"` || return
+  reply=`call -sS --fail-with-body --max-time "$3" -d "$2" "$1"` || return
   deadline=$((sent + `field '.waited + .expires_in | floor'` - 5)) due=$((`date +%s` + every))
 }
 field() { printf %s "$reply" | jq -r "$1"; }
@@ -22,7 +25,7 @@ finish() {  # gives the job and its children 2 seconds to stop
   ended=`date +%s` expiry=$((deadline + 5))
   for signal in TERM 0 KILL; do kill -$signal -${job:-$!} 2>/dev/null && sleep 1; done
   wait
-  reply=`curl -sf --max-time 2 -X DELETE "$api/$token"`
+  reply=`call -sf --max-time 2 -X DELETE "$api/$token"`
   [ "$status" = 0 ] || return
   case `field .released` in
     true) return ;;

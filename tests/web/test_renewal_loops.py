@@ -65,7 +65,7 @@ def start(request: pytest.FixtureRequest, web: WebClient, tmp_path: Path) -> Ite
     (tmp_path / "report.sh").chmod(0o755)
 
     def run(
-        ttl: int, name: str = "nightly-report", *, at_once: bool = True, renews: bool = True
+        ttl: int, name: str = "nightly-report", *, at_once: bool = True, renews: bool = True, web: WebClient = web
     ) -> "subprocess.Popen[str]":
         if request.param == "bash":
             text = SCRIPT.replace("ttl=30", f"ttl={ttl}")
@@ -107,6 +107,16 @@ def test_the_lease_is_renewed_despite_an_error_and_then_released(
         until(lambda: getattr(watch.next(timeout=1), "kind", "") == "renewed", "the lease is renewed")
     (tmp_path / "finish").touch()
     assert (process.communicate(timeout=60)[0], process.returncode, client.leases()) == ("", 0, [])
+
+
+@pytest.mark.slow
+def test_every_request_carries_the_access_token(start, client, serve, service, tmp_path, monkeypatch):
+    monkeypatch.setenv("LESSOR_ACCESS_TOKEN", access_token := "0123456789abcdef" * 4)
+    with serve(service, access_token=access_token) as guarded, client.watch("nightly-report") as watch:
+        process = start(600, web=guarded)
+        until(lambda: getattr(watch.next(timeout=1), "kind", "") == "renewed", "the lease is renewed")
+        (tmp_path / "finish").touch()
+        assert (process.communicate(timeout=60), process.returncode, client.leases()) == (("", ""), 0, [])
 
 
 @pytest.mark.slow
