@@ -42,6 +42,8 @@ GENERATE_COMMAND: Final = f"export {SECRET_VARIABLE}=$(openssl rand -hex 32)"
 
 _UNEXPANDED: Final = re.compile(r"\$[A-Z_][A-Z0-9_]*|\$\{.*\}|\$\(.*\)|\$?\{\{.*\}\}|`.*`")
 
+_COMMENT_MARKERS: Final = ("#", ";", "//", "/*", "--", "<!--")
+
 _SALT: Final = b"lessor keys 1"
 
 log = logging.getLogger("lessor.transport.keys")
@@ -130,7 +132,7 @@ def _has_comment(line: str) -> bool:
     """
     values = [part.strip() for part in line.replace("\ufeff", "").split(",")]  # a variable may retain a file's BOM
     return any(
-        value.startswith(("#", ";"))
+        value.startswith(_COMMENT_MARKERS)
         and (not any(map(str.isalnum, value)) or any(len(rest.split()) > 1 for rest in values[index:]))
         for index, value in enumerate(values)
     )
