@@ -249,8 +249,8 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
 def test_a_rollout_repairs_a_cluster_in_which_no_pod_is_ready(cluster: Kubernetes, tmp_path: Path) -> None:
     broken = tmp_path / "broken.yaml"
     broken.write_text(MANIFEST.replace("exec lessor serve", "trap exit TERM; sleep 600 & wait #"))
-    _, apply, *wait, _, _ = commands(INSTALL)
-    cluster.shell("\n".join([f"kubectl apply -f {broken}", *wait, apply]), ROOT)
+    secret, apply, *wait, _, _ = commands(INSTALL)
+    cluster.shell("\n".join([secret, f"kubectl apply -f {broken}", *wait, apply]), ROOT)
     waiting_for_init = cluster.shell("TIMEOUT=5 PAUSE=0 deploy/kubernetes/rollout.sh", ROOT, check=False)
     assert waiting_for_init.stdout.count("restarting") == 3, waiting_for_init
 
