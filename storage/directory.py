@@ -336,7 +336,7 @@ class DataDirectory:
 
     @property
     def joined(self) -> bool:
-        """Whether the node was started with `--join` or restored, and so votes only if the log lists it as a member."""
+        """Whether the node waited at its first start or was restored, and so votes only if the log lists it."""
         return self._stored_members == JOINED
 
     def mark_members_changed(self) -> None:

@@ -127,7 +127,7 @@ def _request_init(cluster: ClusterStatus, tokens_above: int) -> tuple[str, bool]
     Return a progress message and whether the request may have been accepted.
     """
     if not cluster.responses:
-        advice = "start the nodes with `lessor serve --join`, and list their own addresses in --endpoints"
+        advice = "start the nodes with `lessor serve`, and list their own addresses in --endpoints"
         return f"no node is responding at {', '.join(node.endpoint for node in cluster.nodes)}; {advice}", False
     addresses = query_addresses([node.endpoint for node in cluster.nodes if node.response], POLL_TIMEOUT_S)
     if replica := find_empty_replica(addresses.by_endpoint):

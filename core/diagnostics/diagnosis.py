@@ -53,10 +53,10 @@ _LOST_DATA_HINT: Final = (
 EMPTY_SERVER: Final = ConditionKind.WAITING_FOR_INIT.create(
     0,
     "the server is waiting for `lessor init`; if it lost its data or is a second replica, its locks may still be held",
-    "run that command once on a new installation. Otherwise go back to the server or the volume that has the data. "
-    "If that is lost, check that the old server has stopped, and restore a backup, or wait for the longest TTL first",
+    "on a new installation, run that command once. Otherwise go back to the server or the volume that has the data. "
+    "If that is lost, check that the old server has stopped, and restore a backup, or initialize after the longest TTL",
 )
-"""The condition of a single server that was started with `--join`. Clients print only the cause, so that warns too."""
+"""The condition of a single server that waits while it is empty. Clients print only the cause, so that warns too."""
 
 _RECOMPUTED_KINDS: Final = (
     ConditionKind.DUPLICATE_MEMBER,

@@ -22,8 +22,8 @@ def resolve_membership(
 ) -> Membership:
     """Return the membership as seen by `node`, whose data directory is identified by `incarnation`.
 
-    `configured` lists the members in its `--cluster`. `joined` means that the node was started with --join or restored
-    from a backup, so it votes only if the log lists it as a member.
+    `configured` lists the members in its `--cluster`. `joined` means that the node waited at its first start or was
+    restored from a backup, so it votes only if the log lists it as a member.
     """
     if not members.voters:
         return Membership(0, configured, is_voter=not joined)
@@ -74,7 +74,7 @@ def describe_missing_cluster(node: int, voters: Iterable[Voter | MemberStatus]) 
     """Return the risk to a member that still runs without `--cluster`, and the remedy."""
     members = ",".join(f"{voter.node}={voter.endpoint}" for voter in voters) or "MEMBERS"
     return (
-        f"node {node} is not a cluster of its own, but would form one if it lost its data",
+        f"node {node} is not a cluster of its own, but could form one if it lost its data",
         f"restart it with --node-id {node} --cluster {members} --join",
     )
 

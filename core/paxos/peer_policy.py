@@ -55,8 +55,8 @@ class NodeSettings:
     endpoints: dict[int, str]  # where clients reach each member; "" for a node that was started without --cluster
     strict: bool = False  # whether a namespace must be created before it is used
     incarnation: int = 0
-    joined: bool = False  # whether it was started with --join or restored, and so votes only if the log lists it
-    awaits_init: bool = False  # whether it is running with --join but no --cluster, and so may become a cluster of one
+    joined: bool = False  # whether it waited at its first start or was restored, and so votes only if listed
+    awaits_init: bool = False  # whether it waits while empty but has no --cluster, and so may become a cluster of one
 
 
 @value

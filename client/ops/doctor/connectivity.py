@@ -162,7 +162,7 @@ def check_security(cluster: ProbedCluster) -> list[Finding]:
     if not (exposed and cluster.probe.is_anonymous):
         return []
     text = f"the cluster has no secret, so anyone who can reach {format_nodes(exposed)} can take or break any lock"
-    remedy = "unless you trust the whole network, replace --insecure with one LESSOR_SECRET for all nodes and clients"
+    remedy = "unless you trust the whole network, give all nodes and clients the same LESSOR_SECRET"
     return [Finding(WARNING, SECURITY, text, remedy)]
 
 

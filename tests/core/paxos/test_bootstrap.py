@@ -101,7 +101,7 @@ def test_a_node_that_a_cluster_contacts_during_the_bootstrap_does_not_found_anot
 
 def test_a_waiting_node_that_has_lost_its_cluster_option_does_not_found_a_cluster_of_one():
     policy = PeerPolicy(NodeSettings(1, "test", "0", {1: ""}, incarnation=11, joined=True))
-    with pytest.raises(BadRequest, match="Start every node with --join"):
+    with pytest.raises(BadRequest, match="Restart it with --join, and with the full --cluster"):
         Bootstrapper(policy).bootstrap(0, 0, LONG, WALL_MS)
     assert "--cluster MEMBERS --join" in policy.describe_missing_options()
 
