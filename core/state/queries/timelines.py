@@ -96,10 +96,10 @@ class TimelineQueries:
                     waited_ms[_get_key(row)] = waited_ms.get(_get_key(row), 0) + row[END] - row[START] + 1
             yield
         requested = [(query.scope.namespace, query.scope.path)] if query.scope.path else []
-        count, total = query.lanes - len(requested), 0
+        depth, count, total = len(query.exclude), query.lanes - len(requested), 0
         chosen: list[Key] = []
         for keys in self._meter.split(list(reversed(uses)), cost=2):  # ties go to the more recent path
-            others = [key for key in keys if key not in requested]
+            others = [key for key in keys if key not in requested and not (depth and key[1][:depth] == query.exclude)]
             total += len(others)
             ranked = sorted(
                 chosen + others, key=lambda key: (losses.get(key, 0), waited_ms.get(key, 0), uses[key]), reverse=True
