@@ -31,6 +31,7 @@ Output
 - `claims.py` groups and formats the holders and waiters of a path, and `work.py` the spreads, jobs and rate limits.
 - `blocks.py` explains why an unused name is blocked, and `markers.py` describes the marks that record a job's runs.
 - `polling.py` waits for a change of the cluster to complete, and reports its progress.
+- `removals.py` reports the outcome of a command that removes something by name.
 
 Long-running commands
 ---------------------
