@@ -66,7 +66,7 @@ def count_events_before(feed: sockets.Socket, marker: bytes) -> int:
     count = 0
     while feed.poll(TIMEOUT_S * 1000):
         for frames in sockets.receive(feed):
-            if marker in frames[-1]:
+            if marker in frames[1]:
                 return count
             count += 1
     raise TimeoutError("a subscriber has missed the end of the measurement")
