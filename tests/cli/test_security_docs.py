@@ -38,7 +38,8 @@ def steps(*snippets: str) -> list[str]:
 def setup_steps() -> tuple[str, str, str]:
     """Return the commands that make the keys, start a node, and use the cluster."""
     make = typed("lessor keys new service node-1 node-2 node-3 alice") + typed("scp -p keys/*.pub")
-    serve = typed("lessor serve --node-id 1", "--bind '*'").replace("--bind '*'", "--keys /etc/lessor/keys")
+    # The test's nodes stay on loopback, where an empty one waits only with --join.
+    serve = typed("lessor serve --node-id 1", "--bind '*'").replace("--bind '*'", "--join --keys /etc/lessor/keys")
     return make, serve, example("keys/alice.key", "lessor init").text
 
 

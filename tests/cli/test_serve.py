@@ -6,7 +6,6 @@ import os
 import re
 import resource
 import signal
-import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -202,16 +201,6 @@ def test_node_exits_immediately_when_its_disk_fails(arguments: list[str], endpoi
         result = finish(process)
     assert result.code == exit_codes.NODE_FAILED
     assert "critical" in result.err.splitlines()[-1]
-
-
-@pytest.mark.deep
-def test_a_connection_closed_during_the_handshake_is_logged(arguments: list[str], endpoint: str) -> None:
-    """This does not indicate an attack: a client that exits right after starting does the same."""
-    with serving(*arguments) as process:
-        host, port = endpoint.removeprefix("tcp://").split(":")
-        socket.create_connection((host, int(port))).close()
-        line = read_until(process, "handshake").splitlines()[-1]
-        assert "during its handshake: the peer does not speak ZeroMQ, or hung up immediately" in line
 
 
 @pytest.mark.deep

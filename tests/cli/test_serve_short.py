@@ -72,11 +72,13 @@ def test_leases_survive_a_crash_and_tokens_survive_a_lost_disk(tmp_path: Path) -
     with serving(*short_form(tmp_path / "old", first)), connect(first) as client:
         token = client.acquire("x", ttl=600, detached=True).token
     assert started_us < token < 2**53
+    restarted_us = time.time_ns() // 1_000_000 * 1000
     with serving(*short_form(tmp_path / "old", second)), connect(second) as client:
         assert client.validate(token)
-        assert client.acquire("y").token == token + 1
+        last = client.acquire("y").token
+    assert last > max(token, restarted_us), "a server cannot tell a restart from a return to a snapshot"
     with serving(*short_form(tmp_path / "new", first)), connect(first) as client:
-        assert client.acquire("x").token > token + 1
+        assert client.acquire("x").token > last
 
 
 @pytest.mark.slow

@@ -43,7 +43,7 @@ def check_endpoint(directory: LocalDirectory, endpoint: str) -> None:
 
 
 def probe(endpoint: str) -> None:
-    """Raise OSError unless something listens at the endpoint. A node logs this as a failed handshake."""
+    """Raise OSError unless something listens at the endpoint. A node counts this as a failed handshake."""
     with closing(_socket.socket()) as connection:  # never monkey-patched
         connection.settimeout(PROBE_TIMEOUT_S)
         connection.connect(parse(endpoint))
