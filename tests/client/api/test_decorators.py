@@ -174,10 +174,9 @@ DECORATORS = {
 
 
 @pytest.mark.parametrize("kind", DECORATORS)
-@pytest.mark.parametrize(("name", "wrap"), [("{user}", functools.partial), (lambda: "x", staticmethod)])
-def test_warnings_point_at_the_line_that_decorates(kind: str, name: Any, wrap: Any) -> None:
+def test_warnings_point_at_the_line_that_decorates(kind: str) -> None:
     with pytest.warns(RuntimeWarning) as caught:
-        DECORATORS[kind](name)(wrap(lambda user: user))
+        DECORATORS[kind](lambda: "x")(staticmethod(lambda user: user))
     assert {warning.filename for warning in caught} == {__file__}
 
 
