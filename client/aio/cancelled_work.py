@@ -1,4 +1,4 @@
-"""Warns when the work of `once` is cancelled halfway, because a retry then repeats what it has already done."""
+"""Warns when shielded work is cancelled all the same. Released pickles name this module, so it cannot move."""
 
 import asyncio
 from collections.abc import Awaitable
@@ -16,8 +16,8 @@ async def warn_if_cancelled(work: Awaitable[R], path: tuple[str, ...]) -> R:
     except asyncio.CancelledError:
         log.warning(
             "the work for %s was cancelled while it was running, so it is not marked as done, and a retry can repeat "
-            "it while its threads and requests still go on; if the cause is a caller that hangs up, pass "
-            "shield=True to once, which lets the work finish first",
+            "it; no shield helps against cancel_on_loss or the end of the event loop, so give a server that stops a "
+            "grace period that is longer than the work",
             format_name(path),
         )
         raise

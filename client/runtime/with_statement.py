@@ -29,6 +29,9 @@ class _ExitLookups(threading.local):
 
 _exit_lookups = _ExitLookups()
 
+_lent_stacks: dict[int, list[FrameType]] = {}
+"""By the ID of a task's outermost frame, the frames of the suspended caller that it works for. See `CallerStack`."""
+
 
 class WithStatement:
     """One execution of a `with` statement. Only the bound `__exit__` keeps it alive.
@@ -77,7 +80,9 @@ class WithStatement:
             if id(frame) == frame_id and frame.f_code is code and frame.f_lasti != instruction:
                 return True
             frame = frame.f_back
-        return False
+        return bool(_lent_stacks) and True in [
+            id(lent) == frame_id and lent.f_code is code and lent.f_lasti != instruction for lent in _list_lent_frames()
+        ]
 
     @staticmethod
     def may_be_on_stack(code_id: int, instruction: int) -> bool:
@@ -87,7 +92,41 @@ class WithStatement:
             if id(frame.f_code) == code_id and frame.f_lasti != instruction:
                 return True
             frame = frame.f_back
-        return False
+        return bool(_lent_stacks) and True in [
+            id(lent.f_code) == code_id and lent.f_lasti != instruction for lent in _list_lent_frames()
+        ]
+
+
+class CallerStack:
+    """The stack of the function that creates this object, for another task to continue while that function waits.
+
+    Inside a `with` block on this object, the blocks around that function count as being on the stack.
+    """
+
+    def __init__(self) -> None:
+        self._frames = _list_lent_frames()
+        frame: FrameType | None = sys._getframe(1)
+        while frame is not None:
+            self._frames.append(frame)
+            frame = frame.f_back
+
+    def __enter__(self) -> None:
+        self._borrower = id(sys._getframe(1))
+        _lent_stacks[self._borrower] = self._frames
+
+    def __exit__(self, *_: object) -> None:
+        del _lent_stacks[self._borrower]
+        self._frames = []  # they refer to this object
+
+
+def _list_lent_frames() -> list[FrameType]:
+    """Return the frames that the current task's callers have lent to it."""
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None:
+        if (frames := _lent_stacks.get(id(frame))) is not None:
+            return list(frames)
+        frame = frame.f_back
+    return []
 
 
 class Caller:
