@@ -39,7 +39,7 @@ async def consume(client: lessor.aio.Client, since: int, expected: int) -> tuple
 
 async def take_locks(client: lessor.aio.Client, count: int, per_second: int) -> None:
     async def take(number: int) -> None:
-        await (await client.acquire(("orders", number), 60)).release()
+        await (await client.acquire(("orders", number), ttl=60)).release()
 
     started = time.monotonic()
     async with asyncio.TaskGroup() as tasks:
@@ -57,7 +57,7 @@ async def measure(cluster: LocalCluster, away_s: int, leases: int, per_second: i
         held: list[lessor.aio.Lease] = []
         for first in range(0, leases, 500):
             numbers = range(first, min(first + 500, leases))
-            held += await asyncio.gather(*[billing.acquire(("shard", number), TTL_S) for number in numbers])
+            held += await asyncio.gather(*[billing.acquire(("shard", number), ttl=TTL_S) for number in numbers])
         since, cpu_before = await shop.revision(), cpu_s(node)
         live = asyncio.create_task(consume(shop, since, 2 * grants))
         load = asyncio.create_task(take_locks(shop, grants, per_second))

@@ -37,7 +37,7 @@ class SlowCluster:
         leader = cluster.wait_for_leader()
         self._followers = [node for node in cluster.nodes if node != leader]
         self._client = stack.enter_context(lessor.connect(cluster.endpoints))
-        self._client.acquire("warm-up", 30).release()
+        self._client.acquire("warm-up", ttl=30).release()
 
     def measure(self, turn: int, delay_ms: float, workers: int, seconds: float) -> list[float]:
         """Return the latency of each acquire, in milliseconds."""
@@ -48,7 +48,7 @@ class SlowCluster:
         def work(number: int) -> list[float]:
             times: list[float] = []
             while (started := time.perf_counter()) < deadline or not times:
-                lease = self._client.acquire(f"own-{number}", 30)
+                lease = self._client.acquire(f"own-{number}", ttl=30)
                 times.append((time.perf_counter() - started) * 1000)
                 lease.release()
             return times

@@ -39,7 +39,7 @@ def to_seconds(duration: Duration, name: str) -> float:
         return duration.total_seconds()
     if not isinstance(duration, str):
         return duration
-    # Require a unit. Otherwise `client.lock("users", "42")`, meant as a path, would lock "users" for 42 seconds.
+    # Require a unit. Otherwise a string that is in the wrong place, such as an ID, could pass for seconds.
     if (seconds := parse_seconds(duration, require_unit=True)) is None:
         hint = "" if parse_seconds(duration) is None else ", which has no unit"
         raise reject_duration(name, f"str {duration!r:.80}{hint}")

@@ -35,7 +35,7 @@ def work_while_locked(client: lessor.Client, name: str, ttl: float) -> None:
     """Wait for the lock, then work for as long as it is held."""
     log(f"waiting for {name}")
     try:
-        with client.lock(name, ttl) as lease:
+        with client.lock(name, ttl=ttl) as lease:
             log(f"working with token {lease.token}")
             try:
                 lease.lost.wait()  # replace this with your work, which must stop when the lock is lost

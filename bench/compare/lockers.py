@@ -67,12 +67,12 @@ class Lessor:
         self._client = lessor.connect(endpoints, "bench")
 
     def locker(self) -> Locker:
-        return lambda name: self._client.acquire(name, TTL_S, timeout=TIMEOUT_S).release()
+        return lambda name: self._client.acquire(name, ttl=TTL_S, timeout=TIMEOUT_S).release()
 
     def keep_alive(self, names: list[str]) -> None:
         """Acquire leases, which the client renews automatically."""
         with ThreadPoolExecutor(ACQUIRE_THREADS) as pool:
-            self._leases = list(pool.map(lambda name: self._client.acquire(name, TTL_S), names))
+            self._leases = list(pool.map(lambda name: self._client.acquire(name, ttl=TTL_S), names))
 
     def close(self) -> None:
         self._client.close()
@@ -82,7 +82,7 @@ class LessorWithoutWaiting(Lessor):
     """Releases without waiting for the response, unlike all the other clients."""
 
     def locker(self) -> Locker:
-        return lambda name: self._client.acquire(name, TTL_S, timeout=TIMEOUT_S).release(wait=False)
+        return lambda name: self._client.acquire(name, ttl=TTL_S, timeout=TIMEOUT_S).release(wait=False)
 
 
 class LessorCached(Lessor):

@@ -36,7 +36,7 @@ class Lessor:
 
     async def hold(self) -> asyncio.Task[Any]:
         """Take a short lease and keep renewing it. Return a task that ends if it is lost."""
-        lease = await self._client.acquire(secrets.token_hex(8), SHORT_TTL_S, timeout=SETUP_TIMEOUT_S)
+        lease = await self._client.acquire(secrets.token_hex(8), ttl=SHORT_TTL_S, timeout=SETUP_TIMEOUT_S)
 
         async def wait_until_lost() -> None:
             await lease.lost.wait()

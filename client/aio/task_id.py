@@ -25,11 +25,6 @@ def current_task() -> object:
         return None
 
 
-def find_working_ids(loop: asyncio.AbstractEventLoop) -> set[int]:
-    """Return the IDs of an event loop's tasks that have neither ended nor been cancelled."""
-    return {asyncio_task_ids.get(task, 0) for task in asyncio.all_tasks(loop) if not task.cancelling()} - {0}
-
-
 def client_scope() -> asyncio.AbstractEventLoop:
     """Return what the tasks that can share a client have in common: their event loop."""
     return running_loop()

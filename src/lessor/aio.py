@@ -10,7 +10,7 @@ from .client.aio.default_semaphore import semaphore
 from .client.aio.lock_any import lock_any
 from .client.aio.once import once
 from .client.aio.permit import Permit
-from .client.aio.rate_limit import RateLimit, rate_limit
+from .client.aio.rate_limit import CombinedRateLimit, RateLimit, rate_limit
 from .client.aio.recipes.singleton import singleton
 from .client.aio.shard import Shard
 from .client.aio.spread import spread
@@ -20,6 +20,7 @@ from .client.shared.recipes import SKIPPED
 __all__ = [
     "SKIPPED",
     "Client",
+    "CombinedRateLimit",
     "Lease",
     "Lock",
     "Permit",

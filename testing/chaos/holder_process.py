@@ -22,7 +22,7 @@ def main(arguments: list[str]) -> int:
         session_timeout=HOLDER_SESSION_S,
         session_dir=config.session_dir,
     ) as client:
-        acquire = partial(client.acquire, config.holder_path, HOLDER_TTL_S)
+        acquire = partial(client.acquire, config.holder_path, ttl=HOLDER_TTL_S)
         # Keep the lease referenced until the end.
         _grant = record_acquire(recorder, config.name, (ClaimedResource(config.holder_path),), HOLDER_TTL_S, acquire)
         sys.stdin.read()

@@ -116,7 +116,7 @@ def _run_workload(
             parent_pid=os.getpid(),
             start_revision=client.revision(),
         )
-        client.acquire(template.probe_path("first"), TTL_S, timeout=REQUEST_TIMEOUT_S).release()
+        client.acquire(template.probe_path("first"), ttl=TTL_S, timeout=REQUEST_TIMEOUT_S).release()
         FencedStore(config.directory).close()
         processes = ClientProcesses(template, recorder)
         fault_types = nodes.fault_types() + processes.fault_types()
@@ -130,7 +130,7 @@ def _run_workload(
             nemesis = Nemesis(fault_types, nodes.endpoint_of, config.clients, rng, recorder, progress)
             nemesis.run_until(started_at + config.seconds)
             with _record_failure(recorder, "the service"):
-                client.acquire(template.probe_path("healed"), TTL_S, timeout=READY_TIMEOUT_S).release()
+                client.acquire(template.probe_path("healed"), ttl=TTL_S, timeout=READY_TIMEOUT_S).release()
             healed_at = now()
             recorder.add(FaultsHealed(healed_at))
             progress("all faults healed")
@@ -200,7 +200,7 @@ def _erase_registers(client: Client, config: ProcessConfig) -> None:
     paths = [config.path("register", str(number)) for number in range(REGISTER_COUNT)]
     for path in (*paths, Paths(config.spread_path).plan):
         try:
-            with client.lock(path, TTL_S, timeout=REQUEST_TIMEOUT_S) as lease:
+            with client.lock(path, ttl=TTL_S, timeout=REQUEST_TIMEOUT_S) as lease:
                 client.erase_register(path, lease.token)
         except LessorError:
             pass  # the checkers, or the error that aborted the run, will report the cause

@@ -17,7 +17,7 @@ async def _queue_and_die(config: ProcessConfig) -> None:
         asyncio.TaskGroup() as tasks,
     ):
         for path in config.waiter_paths:
-            tasks.create_task(client.acquire(path, TTL_S))
+            tasks.create_task(client.acquire(path, ttl=TTL_S))
         while not await client.waiting():  # noqa: ASYNC110 - no event says that a claim is queued
             await asyncio.sleep(0.01)
         os.kill(os.getpid(), signal.SIGKILL)

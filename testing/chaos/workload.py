@@ -72,7 +72,7 @@ class Worker:
         return record_acquire(self.recorder, self.config.name, resources, TTL_S, acquire)
 
     def lock(self, path: tuple[str, ...]) -> RecordedLease | None:
-        return self.acquire((ClaimedResource(path),), partial(self.client.acquire, path, TTL_S, timeout=TIMEOUT_S))
+        return self.acquire((ClaimedResource(path),), partial(self.client.acquire, path, ttl=TTL_S, timeout=TIMEOUT_S))
 
     def hold(self, grant: RecordedLease, seconds: float) -> None:
         """Hold a lease for a while, checking it periodically as a careful application would."""
@@ -165,7 +165,7 @@ def use_pool(worker: Worker) -> None:
     rng, config = worker.make_rng("pool"), worker.config
     resources = tuple(map(ClaimedResource, config.device_paths))
     while not worker.stopping.is_set():
-        lock = worker.client.lock_any(config.device_paths, TTL_S, count=rng.choice((1, 1, 2)), timeout=TIMEOUT_S)
+        lock = worker.client.lock_any(config.device_paths, ttl=TTL_S, count=rng.choice((1, 1, 2)), timeout=TIMEOUT_S)
         with suppress(LessorError), ExitStack() as block:  # a loss or a failed release is already in the history
             enter = partial(block.enter_context, lock)
             if grant := record_acquire(worker.recorder, config.name, resources, TTL_S, enter, is_pool=True):
@@ -185,7 +185,7 @@ def use_path_sets(worker: Worker) -> None:
             ClaimedResource(worker.config.path("tree", *path), rng.choice((READ, WRITE))) for path in paths
         )
         claims = [read(*resource.path) if resource.mode == READ else write(*resource.path) for resource in resources]
-        if grant := worker.acquire(resources, partial(worker.client.acquire, claims, TTL_S, timeout=TIMEOUT_S)):
+        if grant := worker.acquire(resources, partial(worker.client.acquire, claims, ttl=TTL_S, timeout=TIMEOUT_S)):
             worker.hold(grant, rng.uniform(0.0, 0.05))
             grant.release()
         worker.sleep(rng, 0.1, 0.4)

@@ -144,7 +144,7 @@ def test_a_waiter_and_a_watch_outlast_a_restart_and_log_a_rejected_key(
     single: Keyed, operator: lessor.Client, caplog: pytest.LogCaptureFixture
 ) -> None:
     key = register_key(single, operator, "wes", "hold")
-    public, blocker = key.with_suffix(".pub").read_text().split()[0], operator.acquire("queue", 600)
+    public, blocker = key.with_suffix(".pub").read_text().split()[0], operator.acquire("queue", ttl=600)
     with (
         ThreadPoolExecutor() as pool,
         lessor.connect(single.connect_to, key=key) as wes,

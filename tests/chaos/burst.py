@@ -37,7 +37,7 @@ class Bursts:
 async def lock_repeatedly(client: lessor.aio.Client, task: int) -> None:
     for turn in itertools.count():
         with suppress(lessor.LessorError):
-            async with client.lock(f"burst-{os.getpid()}-{task}-{turn}", TTL_S):
+            async with client.lock(f"burst-{os.getpid()}-{task}-{turn}", ttl=TTL_S):
                 pass
         await asyncio.sleep(0)
 

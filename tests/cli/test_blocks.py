@@ -74,7 +74,7 @@ def start_job(client: lessor.Client, min_hold: int) -> bool:
 
 def delay(client: lessor.Client, name: str | tuple[str, ...]) -> int:
     client.create_namespace("default", lock_delay=60)
-    token = client.acquire(name, 60).token
+    token = client.acquire(name, ttl=60).token
     client.break_lease(token, "it hangs")
     return token
 
@@ -102,14 +102,14 @@ def test_a_lock_delay_below_a_name_is_explained_and_can_be_ended(client: lessor.
 
 def test_breaking_by_token_reports_the_lock_delay_of_another_namespace(client, cli):
     client.create_namespace("default", lock_delay=60)
-    token = client.acquire("x", 60).token
+    token = client.acquire("x", ttl=60).token
     follow_hint(cli, cli("break", "--token", str(token), "--namespace", "other", "--reason", "r", "--yes").out)
     assert client.try_acquire("x") is not None
 
 
 @pytest.mark.slow
 def test_ending_the_pause_names_the_namespaces_that_are_still_blocked(client, cli, restore):
-    client.acquire("long", 7200)
+    client.acquire("long", ttl=7200)
     restore("--longest-lease", "1h")
     ended = cli("break", "--path", "/", "--namespace", "typo", "--unblock", "--reason", "r", "--yes")
     assert "still blocks names in 'default'" in ended.err
@@ -117,7 +117,7 @@ def test_ending_the_pause_names_the_namespaces_that_are_still_blocked(client, cl
 
 def test_a_refusal_to_end_one_block_neither_stops_nor_hides_the_others(client, cli, monkeypatch):
     first, unblock = delay(client, ("a", "b")), Inspector.unblock
-    client.break_lease(client.acquire(("a", "c"), 60).token, "it hangs")
+    client.break_lease(client.acquire(("a", "c"), ttl=60).token, "it hangs")
 
     def refuse_once(*_):
         monkeypatch.setattr(Inspector, "unblock", unblock)
@@ -167,7 +167,7 @@ def test_a_pin_that_keeps_an_overdue_lease_is_named(
 ) -> None:
     client.pin(pinned, "ticket-42")
     with lessor.connect(service) as holder:
-        holder.acquire(pinned, 0.5, data=make_marker_data(), detached=True, auto_renew=False)
+        holder.acquire(pinned, ttl=0.5, data=make_marker_data(), detached=True, auto_renew=False)
     until(lambda: not client.describe(pinned)[0].expires_in, "the lease to be overdue")
     shown = cli("show", name)
     assert "ticket-42 pinned" in shown.out + shown.err
@@ -180,8 +180,8 @@ def test_a_pin_that_keeps_an_overdue_lease_is_named(
 def test_the_holds_and_the_pause_after_a_restore_can_be_ended(
     client: lessor.Client, cli: Run, restore: Restore, endpoint: str
 ) -> None:
-    client.acquire("long", 7200)
-    client.acquire("longer", 9000)
+    client.acquire("long", ttl=7200)
+    client.acquire("longer", ttl=9000)
     assert "the names of 2 leases in the backup stay blocked for up to 2h30m" in restore("--longest-lease", "1h").out
     [(level, text)] = diagnose(cli)
     assert (level, "'long' in namespace 'default'" in text) == ("warning", True)
@@ -199,7 +199,7 @@ def test_a_restored_marker_holds_off_its_job_until_it_is_broken(
     client: lessor.Client, cli: Run, restore: Restore, endpoint: str
 ) -> None:
     assert start_job(client, 20 * 3600)
-    client.acquire("x", 60)
+    client.acquire("x", ttl=60)
     assert "The longest lease in the backup lasts 1m00s, on 'x'" in restore().err
     restore("--longest-lease", "0")
     assert any("1 job that --min-hold may hold off: 'job.started'" in text for _, text in diagnose(cli))

@@ -205,7 +205,7 @@ def test_the_reason_for_stopping_uses_the_clock_of_the_lease(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """After a stall just after the grant, reaching --max-hold must not be reported as a failed renewal."""
-    lease = client.acquire("x", ttl, max_hold=max_hold)
+    lease = client.acquire("x", ttl=ttl, max_hold=max_hold)
     monkeypatch.setattr(supervisor, "ProcessTree", lambda *_: SlowStart(lease))
     options = argparse.Namespace(command_line=["work"], resources=[], pool_count=0, max_hold=max_hold, grace=29.9)
     signals: Any = SimpleNamespace(next=lambda _: None, restore=None)

@@ -176,7 +176,7 @@ def test_a_skip_due_to_the_marker_of_another_job_is_always_reported(
     min_hold: str, service: str, client: lessor.Client, run: Run
 ) -> None:
     client.acquire(
-        ("jobs", "backup.started"), "1h", detached=True, auto_renew=False
+        ("jobs", "backup.started"), ttl="1h", detached=True, auto_renew=False
     )  # a stored marker from before marks
     result = run(*job(service, "--path", "/jobs", "-E", "0", "--timeout", "0", "--min-hold", min_hold))
     assert (result.code, result.out) == (0, "")

@@ -221,7 +221,7 @@ def test_the_commands_that_end_a_pinned_lease(shell, client, source, command):
     path, name = ODD_PATHS[-1], format_shell_name(ODD_PATHS[-1])
     client.pin(path, "-the entity")
     with lessor.connect(shell.endpoints, client.namespace) as holder:  # a live client would renew a pinned lease
-        holder.acquire(path, 0.1, detached=True, auto_renew=False)
+        holder.acquire(path, ttl=0.1, detached=True, auto_renew=False)
     until(lambda: not client.describe(path)[0].expires_in, "the lease to be overdue")
     text = shell.type("show", name)
     shell.paste(text if source == "show" else shell.type("doctor", namespace=False), command)

@@ -39,8 +39,7 @@ def test_an_ambiguous_or_invalid_duration_is_rejected(text: str) -> None:
     assert parse_seconds(text) is None
 
 
-def test_a_path_segment_is_not_mistaken_for_a_ttl() -> None:
-    """This is what `client.lock("users", "42")` passes as the TTL."""
+def test_an_id_is_not_mistaken_for_a_duration() -> None:
     with pytest.raises(BadRequest, match="a string like '1m30s' or a timedelta, got str '42', which has no unit"):
         to_milliseconds("42")
 

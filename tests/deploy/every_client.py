@@ -24,10 +24,10 @@ class Python:
         self.client = stack.enter_context(
             lessor.connect(session_timeout=PATIENCE_S, request_timeout=PATIENCE_S, **options)
         )
-        self._kept = self.client.acquire(f"kept-{os.urandom(4).hex()}", PATIENCE_S)
+        self._kept = self.client.acquire(f"kept-{os.urandom(4).hex()}", ttl=PATIENCE_S)
 
     def lock(self, name):
-        with self.client.lock(name, PATIENCE_S, timeout=PATIENCE_S) as lease:
+        with self.client.lock(name, ttl=PATIENCE_S, timeout=PATIENCE_S) as lease:
             return lease.token
 
     def renew(self):

@@ -22,7 +22,7 @@ HOLDER = """
 import logging, sys, threading, lessor
 logging.basicConfig(stream=sys.stdout, format="%(name)s %(levelname)s %(message)s")
 with lessor.connect("lessor://locks/shop", session_timeout=300, request_timeout=120) as client:
-    lease = client.acquire("payouts", 300)
+    lease = client.acquire("payouts", ttl=300)
     print("holding")
     threading.Event().wait()
 """

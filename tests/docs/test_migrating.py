@@ -146,17 +146,19 @@ def test_switch_from_filelock(tmp_path: Path) -> None:
 def test_the_second_argument_is_a_timeout_only_in_filelock(tmp_path: Path) -> None:
     filelock = pytest.importorskip("filelock")
     assert filelock.FileLock(tmp_path / "lock", 50).timeout == 50
-    with lessor.lock("export", 50):
-        assert [view.ttl for view in lessor.default_client().describe("export")] == [50]
+    with pytest.raises(TypeError):
+        lessor.lock("export", 50)  # type: ignore[call-overload]
 
 
-def test_acquire_raises_in_filelock_and_returns_false_in_lessor(tmp_path: Path) -> None:
+def test_acquire_with_a_timeout_raises_in_filelock_and_returns_false_in_lessor(tmp_path: Path) -> None:
     filelock = pytest.importorskip("filelock")
     theirs, ours = filelock.FileLock(tmp_path / "lock"), lessor.lock("export", timeout=0)
     with filelock.FileLock(tmp_path / "lock"), lessor.default_client().acquire("export", ttl=300):
         with pytest.raises(filelock.Timeout):
             theirs.acquire(0.01)
-        assert ours.acquire() is False
+        assert ours.acquire(timeout=0) is False
+        with pytest.raises(lessor.AcquireTimeout):
+            ours.acquire()
         with pytest.raises(lessor.AcquireTimeout), ours:
             pass
         assert (theirs.is_locked, ours.owned(), ours.locked()) == (False, False, True)

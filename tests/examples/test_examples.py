@@ -182,7 +182,7 @@ def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: py
     outage = threading.Event()
     with lessor.connect(node.endpoints) as client, lessor.connect(node.endpoints) as other:
         original = PoolSearch.try_several
-        other.acquire("job-2", 600)
+        other.acquire("job-2", ttl=600)
 
         def flaky(*args: Any, **kwargs: Any) -> Any:
             if working():

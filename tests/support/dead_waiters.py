@@ -12,7 +12,7 @@ WAITER = """
 import sys, lessor
 client = lessor.connect(sys.argv[1], session_timeout=600)
 client.session_ticket()  # or a local directory would end the session with the process
-client.acquire("job", 600)
+client.acquire("job", ttl=600)
 """
 
 
@@ -21,7 +21,7 @@ def check_killed_waiter_is_passed_over(endpoints):
         return client._execute(ListClaims("default", 0, 10)).claims
 
     with lessor.connect(endpoints, session_timeout=600) as client:
-        with client.lock("job", 600), subprocess.Popen([sys.executable, "-c", WAITER, endpoints]) as waiter:
+        with client.lock("job", ttl=600), subprocess.Popen([sys.executable, "-c", WAITER, endpoints]) as waiter:
             try:
                 until(lambda: len(list_claims()) == 2, "the waiter is queued")
             finally:

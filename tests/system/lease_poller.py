@@ -142,7 +142,7 @@ async def hold_in_task(endpoints: str, name: str, ttl: float, recorder: ProbeRec
     stop = watch_stdin()
     async with lessor.aio.connect(endpoints, session_timeout=SESSION_TIMEOUT) as client:
         try:
-            async with client.lock(name, ttl) as lease:
+            async with client.lock(name, ttl=ttl) as lease:
                 announce(lease)
                 while not stop.is_set():
                     recorder.probe(lease)
@@ -171,22 +171,22 @@ def main(api: str, endpoints: str, name: str, ttl: float, file: str) -> None:
     with lessor.connect(endpoints, session_timeout=SESSION_TIMEOUT) as client:
         if api == "forked":  # the client is in use when the process forks
             with client.lock(f"{name} of the parent"):
-                run_in_fork(lambda: hold(client.lock(name, ttl), ProbeRecorder(file)))
+                run_in_fork(lambda: hold(client.lock(name, ttl=ttl), ProbeRecorder(file)))
         elif api == "forks":
-            with client.lock(name, ttl) as lease:
+            with client.lock(name, ttl=ttl) as lease:
                 if os.fork() == 0:
                     # the child probes its parent's lease, then waits for its own
                     child_recorder = ProbeRecorder(file + ".child")
                     for _ in range(INHERITED_PROBES):
                         child_recorder.probe(lease)
-                    hold(client.lock(name, 60), child_recorder)  # it must hold until stdin is closed
+                    hold(client.lock(name, ttl=60), child_recorder)  # it must hold until stdin is closed
                     os._exit(0)
                 announce(lease)
                 stop, recorder = watch_stdin(), ProbeRecorder(file)
                 while not stop.is_set():
                     recorder.probe(lease)
         else:
-            hold(client.lock(name, ttl, keeper="process" if api == "keeper" else None), ProbeRecorder(file))
+            hold(client.lock(name, ttl=ttl, keeper="process" if api == "keeper" else None), ProbeRecorder(file))
 
 
 def spans(samples: list[Probe]) -> Iterator[tuple[int, int, int]]:

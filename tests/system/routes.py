@@ -86,7 +86,7 @@ class Python(Route):
 
     def _hold(self, caller: Caller, name: str, ttl: float) -> None:
         try:
-            with self.client.lock(name, ttl) as lease:
+            with self.client.lock(name, ttl=ttl) as lease:
                 caller.told.append(GRANTED)
                 while not caller.is_done.wait(0.02):
                     lease.check()

@@ -37,7 +37,7 @@ def test_after_its_lease_has_expired(client, terms):
 def test_after_a_reconnection(client, node):
     address = node._launcher.handles[1].endpoint
     with lessor.connect(address, session_timeout=600) as holder, ThreadPoolExecutor() as pool:
-        with holder.lock("job", 600):
+        with holder.lock("job", ttl=600):
             waiter = pool.submit(client.acquire, "job", timeout=60)
             until(client.waiting, "the claim is queued")
             node._network.down(1)

@@ -61,7 +61,7 @@ class Queues:
         self.stack, self.cluster, self.namespace = stack, cluster, namespace
         self.options = {"endpoints": cluster.endpoints, "namespace": namespace, "key": cluster.key or None, **PATIENT}
         self.operator = stack.enter_context(lessor.connect(**self.options))
-        self.operator.acquire(("taken", "pool"), 600)
+        self.operator.acquire(("taken", "pool"), ttl=600)
 
     def claims(self, name):
         page = self.operator._execute(ListClaims(self.namespace, 0, 100))
@@ -193,7 +193,7 @@ def no_ttl(queues):
 def lock_on_a_parent(queues):
     holder, first = queues.hold(), queues.join("first")
     pool = queues.stack.enter_context(ThreadPoolExecutor())
-    parent = pool.submit(queues.operator.acquire, ("all",), 600, holder="parent", timeout=100)
+    parent = pool.submit(queues.operator.acquire, ("all",), ttl=600, holder="parent", timeout=100)
     queues.wait_for_claims("parent", 1)
     second = queues.join("second")
     queues.expect_order(holder, first)

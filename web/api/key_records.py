@@ -141,7 +141,7 @@ class KeyRecords:
         ended = enumerate(compress(due, await asyncio.gather(*[_has_ended(client, key[0].token) for key in due])))
         versions = {path: version for n, (record, path, version) in ended if n < excess or record.time <= cutoff}
         self._counts[client.namespace] -= len(versions)  # even if another process wins, so as to spare younger keys
-        if versions and (lock := await client.try_acquire([write(*path) for path in versions], None)):
+        if versions and (lock := await client.try_acquire([write(*path) for path in versions], ttl=None)):
             steps = [commands.EraseRegister(client.namespace, path, lock.token, versions[path]) for path in versions]
             async with lock:
                 await _transact(client, (), *steps)  # if this is declined, a later sweep finds the keys again
@@ -166,7 +166,7 @@ class KeyRecords:
             return
         async with self._borrow(namespace) as client:
             try:
-                lock = await client.acquire(path, None, timeout=LOCK_TIMEOUT_S)
+                lock = await client.acquire(path, ttl=None, timeout=LOCK_TIMEOUT_S)
             except errors.LessorError as error:
                 error.indefinite = False  # whatever became of the lock, the grant has not been recorded
                 raise
@@ -184,7 +184,7 @@ class KeyRecords:
             with suppress(errors.NotAllowed, errors.NoSuchNamespace, errors.AcquireTimeout):
                 await client.read_register((RECORD_PREFIX,))
                 may_see = True
-                await (await client.acquire(read(RECORD_PREFIX, "rights"), None, timeout=0)).release(wait=False)
+                await (await client.acquire(read(RECORD_PREFIX, "rights"), ttl=None, timeout=0)).release(wait=False)
                 may_hold = True
             self._may_see, self._may_hold, self._rights_expire_at = may_see, may_hold, time.monotonic() + RIGHTS_TTL_S
 

@@ -36,7 +36,7 @@ class AcquireParams:
         """Acquire a detached lease, which anyone who knows its token can renew or release."""
         return await client.acquire(
             [*self.resources, *extra],
-            self.ttl,
+            ttl=self.ttl,
             timeout=wait_s,
             data=self.data,
             holder=format_http_holder(self.address) if self.holder is None else self.holder,

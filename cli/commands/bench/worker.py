@@ -27,13 +27,13 @@ class Worker(threading.Thread):
 
     def run(self) -> None:
         """Loop until `deadline_ns`. The first acquire opens the connection and the session, and is not measured."""
-        self.client.acquire(self.lock_name, TTL_S, timeout=TIMEOUT_S).release()
+        self.client.acquire(self.lock_name, ttl=TTL_S, timeout=TIMEOUT_S).release()
         self.warmed_up.set()
         self.start_signal.wait()
         acquire, name, latencies, clock = self.client.acquire, self.lock_name, self.acquire_us, time.perf_counter_ns
         while (started := clock()) < self.deadline_ns:
             try:
-                lease = acquire(name, TTL_S, timeout=TIMEOUT_S)
+                lease = acquire(name, ttl=TTL_S, timeout=TIMEOUT_S)
                 latencies.append((clock() - started) // 1000)
                 lease.release()  # the lock protects no work, so a loss does not matter
             except LessorError:

@@ -237,7 +237,7 @@ class Demo:
         print_step("elect", f"node {leader} was elected leader after {time.monotonic() - launched_at:.1f} s")
         with connect(cluster.endpoints, NAMESPACE, holder="the demo", session_timeout=5) as client:
             ttl_s = min(PRIMARY_TTL_MAX_S, self.seconds / 2)
-            primary = client.acquire(PRIMARY_LEASE, ttl_s, timeout=10)
+            primary = client.acquire(PRIMARY_LEASE, ttl=ttl_s, timeout=10)
             print_step("hold", f"the demo holds {PRIMARY_LEASE!r} with a TTL of {ttl_s:g} s: token {primary.token}")
             self.contenders.start()
             names = ", ".join(CONTENDER_NAMES)

@@ -89,7 +89,7 @@ class Workload:
         if next(self._mail_batches) % CRASH_INTERVAL == 0:
             # To the service, a holder that stops renewing is indistinguishable from one that has crashed. The
             # lease is detached because the client would otherwise release it at the last moment.
-            lease = await client.acquire("mail-queue", CRASH_TTL_S, auto_renew=False, detached=True)
+            lease = await client.acquire("mail-queue", ttl=CRASH_TTL_S, auto_renew=False, detached=True)
             await lease.ended.wait()
             self._report("expire", f"{lease.holder} crashed, and its lease on 'mail-queue' expired")
             await _pause(10, 15)

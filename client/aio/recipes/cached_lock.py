@@ -195,8 +195,7 @@ class CachedLock(BaseLock):
             lost, _ = lease._prepare_release("the `with` block ended")
             if (before_release := lease._before_release) is not None:  # the next block may start now
                 before_release()
-            record = lease._raw_record
-            record.acquirer = record.block_task_id = None  # nothing works under it until the next block
+            lease._raw_record.acquirer = None  # nothing works under it until the next block
             block.leave(failed=error is not None)
         except BaseException as failure:  # a signal handler may have raised before the next turn was woken
             if statement.entry is not None or not isinstance(failure, LockMisused):

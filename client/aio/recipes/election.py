@@ -12,7 +12,6 @@ from ...resources import Name
 from ...shared.recipes import Leader, check_name_and_ttl, find_leader, list_candidates, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
-from ..task_id import current_task_id
 from .base import Recipe
 from .observation import Observation
 from .stable_leadership import StableLeadership
@@ -60,7 +59,6 @@ class Leadership:
         return await self.lease.release(timeout=timeout)
 
     async def __aenter__(self) -> Self:
-        self.lease._raw_record.block_task_id = current_task_id()
         return self
 
     async def __aexit__(
@@ -113,7 +111,7 @@ class Election(Recipe):
         """Wait to become the leader, and publish `value`. See `Client.acquire` for the arguments and exceptions."""
         lease = await self._client.acquire(
             self._name,
-            self._ttl,
+            ttl=self._ttl,
             timeout=timeout,
             data=value,
             holder=holder,
@@ -148,7 +146,7 @@ class Election(Recipe):
         """
         lease = await self._client.try_acquire(
             self._name,
-            self._ttl,
+            ttl=self._ttl,
             data=value,
             holder=holder,
             auto_renew=auto_renew,

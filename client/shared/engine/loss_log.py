@@ -101,14 +101,3 @@ def warn_about_collection(path: tuple[str, ...]) -> None:
         "reference to the object that was entered, or to its ExitStack"
     )
     log_from_engine(log, logging.WARNING, message, format_name(path))
-
-
-def warn_about_collected_client(protocol: Protocol) -> None:
-    """Like `warn_about_collection`, for the leases that end with a client which the program has dropped."""
-    if paths := [lease.path for lease in protocol.list_leases() if not lease.detached]:
-        message = (
-            "released %s because its client was garbage collected%s; to go on holding a lease, keep a reference to it "
-            "or to its client, and otherwise close the client"
-        )
-        others = f", along with {len(paths) - 1} more" if paths[1:] else ""
-        log_from_engine(log, logging.WARNING, message, format_name(paths[0]), others)

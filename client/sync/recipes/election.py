@@ -13,7 +13,6 @@ from ...resources import Name
 from ...shared.recipes import Leader, check_name_and_ttl, find_leader, list_candidates, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
-from ..task_id import current_task_id
 from .base import Recipe
 from .observation import Observation
 from .stable_leadership import StableLeadership
@@ -61,7 +60,6 @@ class Leadership:
         return self.lease.release(timeout=timeout)
 
     def __enter__(self) -> Self:
-        self.lease._raw_record.block_task_id = current_task_id()
         return self
 
     def __exit__(
@@ -112,7 +110,7 @@ class Election(Recipe):
         """Wait to become the leader, and publish `value`. See `Client.acquire` for the arguments and exceptions."""
         lease = self._client.acquire(
             self._name,
-            self._ttl,
+            ttl=self._ttl,
             timeout=timeout,
             data=value,
             holder=holder,
@@ -145,7 +143,7 @@ class Election(Recipe):
         """
         lease = self._client.try_acquire(
             self._name,
-            self._ttl,
+            ttl=self._ttl,
             data=value,
             holder=holder,
             auto_renew=auto_renew,

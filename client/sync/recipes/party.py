@@ -32,7 +32,9 @@ class Party(Recipe):
 
     def join(self, data: bytes = b"", *, on_lost: OnLost | None = None, timeout: Duration | None = None) -> Lease:
         """Join the party and publish `data`. Membership lasts until the lease is released or lost."""
-        return self._client.acquire(read(*subpath(self._name)), self._ttl, data=data, on_lost=on_lost, timeout=timeout)
+        return self._client.acquire(
+            read(*subpath(self._name)), ttl=self._ttl, data=data, on_lost=on_lost, timeout=timeout
+        )
 
     def announce(self, data: bytes = b"", *, timeout: Duration | None = None) -> Announcement:
         """Return a context manager that joins the party, and joins again after each loss until its block ends.

@@ -56,11 +56,11 @@ def test_every_call_has_a_timeout(cls: type) -> None:
 def test_every_call_gives_up_at_its_timeout() -> None:
     node = lessor.embedded()
     with node, lessor.connect(node.endpoints, request_timeout=WEEK, session_timeout=1800) as client:
-        lease, seats = client.acquire("x", 600), client.acquire(lessor.units("seats", 2, limit=2), 600)
+        lease, seats = client.acquire("x", ttl=600), client.acquire(lessor.units("seats", 2, limit=2), ttl=600)
         overrides = {
             "allow_key": {"right": "see"},
             "renew_all": {"leases": [lease]},
-            "resume": {"ticket": client.acquire("y", 600).ticket()},
+            "resume": {"ticket": client.acquire("y", ttl=600).ticket()},
             "transact": {"transaction": client.transaction().if_free("x")},
             "release": {"token": 999},
             "break_lease": {"token": 999},

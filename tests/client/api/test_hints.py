@@ -58,6 +58,8 @@ def test_a_recipe_that_is_not_in_the_module_says_where_it_is(api):
         (lessor.Semaphore, "lessor.semaphore("),
         (lessor.RateLimit, "lessor.rate_limit("),
         (lessor.aio.RateLimit, "lessor.aio.rate_limit("),
+        (lessor.CombinedRateLimit, "lessor.rate_limit(...) & "),
+        (lessor.aio.CombinedRateLimit, "lessor.aio.rate_limit(...) & "),
     ],
 )
 @pytest.mark.parametrize("arguments", [(), ("a",), ("a", 3), ("a", 3, 1, 2)])

@@ -38,7 +38,7 @@ def seats(user, total="llm"):
 
 
 def test_units_of_a_path_and_its_parent_warn_once(client, caplog):
-    assert all(client.try_acquire(seats(user, ("llm", "all")), 600) for user in range(2))
+    assert all(client.try_acquire(seats(user, ("llm", "all")), ttl=600) for user in range(2))
     assert NESTING_RULE not in caplog.text
     assert not any(client.try_acquire(seats(user)) for user in range(2))
     assert caplog.text.count(NESTING_RULE) == 1
@@ -51,7 +51,7 @@ def test_many_names_do_not_flood_the_log(caplog):
 
 
 def test_a_waiter_does_not_blame_a_semaphore_with_free_units(client):
-    with ThreadPoolExecutor() as threads, client.acquire(seats(1), 600):
+    with ThreadPoolExecutor() as threads, client.acquire(seats(1), ttl=600):
         threads.submit(client.acquire, seats(2))
         until(client.waiting, "it is queued")
         result = client._execute(ListBlockers(client.leases()[-1].claim))
@@ -71,7 +71,7 @@ def test_a_denial_names_the_parent_or_child(client, held, wanted, kind):
         "lock_any": client.lock_any([wanted], timeout=0),
         "once": lessor.once(wanted, keep=60, timeout=0, client=client),
     }[kind]
-    with client.acquire(held, 600, holder="other"), pytest.raises(lessor.AcquireTimeout) as raised:
+    with client.acquire(held, ttl=600, holder="other"), pytest.raises(lessor.AcquireTimeout) as raised:
         decorate(lambda: None)()
     assert f"{held!r} is held by 'other'" in str(raised.value)
     assert is_caused_by_nesting(raised.value)
@@ -79,7 +79,7 @@ def test_a_denial_names_the_parent_or_child(client, held, wanted, kind):
 
 @pytest.mark.parametrize("held", [PARENT, CHILD])
 def test_a_timeout_in_the_queue_records_whether_nesting_caused_it(client, held):
-    client.acquire(held, 600, holder="other")
+    client.acquire(held, ttl=600, holder="other")
     for timeout in escalating_timeouts(0.6):
         with pytest.raises(lessor.AcquireTimeout) as raised:
             client.acquire(CHILD, timeout=timeout)
@@ -98,7 +98,7 @@ def test_an_error_that_only_quotes_the_rule_causes_no_warning(client, caplog, mo
 
 
 def test_lookups_are_limited_and_may_fail(client, monkeypatch):
-    client.acquire(PARENT, 600)
+    client.acquire(PARENT, ttl=600)
     monkeypatch.setattr(client, "_execute", Mock(side_effect=lessor.Unavailable("down", indefinite=True)))
     assert not client.lock(PARENT).acquire(blocking=False)
     assert client._execute.call_count == 0
@@ -116,7 +116,7 @@ def test_work_that_nobody_else_is_doing_is_skipped_with_one_warning(node, client
             async with own.try_lock(wanted) as lease:
                 return lease
 
-    client.acquire(held, 600)
+    client.acquire(held, ttl=600)
     assert not asyncio.run(skip())
     assert caplog.text.count(f"{held!r} is held by") == (held != wanted)
     assert not (client.singleton(wanted)(lambda: 1)() if kind == "singleton" else client.try_lock(wanted).__enter__())
@@ -126,7 +126,7 @@ def test_work_that_nobody_else_is_doing_is_skipped_with_one_warning(node, client
 @pytest.mark.parametrize("options", [{"every": "365d"}, {"timeout": 0.01}])
 def test_a_job_finds_the_cause_that_its_error_lacks(client, caplog, monkeypatch, options):
     monkeypatch.setattr(client._connection, "admit_lookup", lambda: False)
-    client.acquire(PARENT, 600)
+    client.acquire(PARENT, ttl=600)
     assert client.singleton(CHILD, **options)(lambda: 1)() is lessor.SKIPPED
     assert "'report' is held by" in caplog.text
 
@@ -135,7 +135,7 @@ def test_a_job_finds_the_cause_that_its_error_lacks(client, caplog, monkeypatch,
 def test_marks_and_permits_ignore_the_rule(client, held, wanted):
     for name in held, wanted:
         assert lessor.once(name, keep=600, timeout=0, client=client)(lambda: 1)() == 1
-    with client.acquire(lessor.write(), 600):
+    with client.acquire(lessor.write(), ttl=600):
         for name in held, wanted:
             assert lessor.rate_limit(name, 1, per=600, timeout=0, client=client)(lambda: 1)() == 1
 
@@ -147,7 +147,7 @@ def test_a_pool_with_a_path_and_its_parent_warns(client, caplog):
 
 def test_the_command_names_the_child(node, client, capfd, monkeypatch):
     monkeypatch.setattr(supervisor, "ProcessTree", Mock())  # a real one would make this process adopt orphans
-    client.acquire(seats(1), 600)
+    client.acquire(seats(1), ttl=600)
     command = f"lock llm --count 1 --limit 10 --timeout 0 --endpoints {node.endpoints} --namespace {client.namespace}"
     assert run_command([*command.split(), "--", "true"]) == 120
     assert "'/llm/1' is held by" in capfd.readouterr().err

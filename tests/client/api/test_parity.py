@@ -99,7 +99,7 @@ def test_every_kind_of_lock_takes_data_max_hold_and_on_lost(api: Any) -> None:
     for lock in (
         client.read_lock("x", ttl=7, **how, **also),
         client.write_lock("x", ttl=7, **how, **also),
-        client.lock_all(["x"], 7, **how, **also),
+        client.lock_all(["x"], ttl=7, **how, **also),
     ):
         options = lock._options
         assert (options.ttl_ms, options.wait_ms, options.terms.max_hold_ms) == (7_000, 5_000, 60_000)

@@ -11,7 +11,7 @@ from lessor.core import limits
 
 @pytest.fixture
 def lease(client: lessor.Client) -> lessor.Lease:
-    lease = client.acquire(lessor.write(), 600)
+    lease = client.acquire(lessor.write(), ttl=600)
     for path in [("db", "a"), ("other",), ("db", "b"), ("db2",), ("db", "c"), ("last",)]:
         lease.write(b"0", path)
     return lease

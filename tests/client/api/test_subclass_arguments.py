@@ -36,7 +36,7 @@ def use_everything(node: Embedded, v: Callable[[Any], Any]) -> list[Any]:
         seen: list[Any] = [client.namespace, client.holder]
         client.create_namespace(v("space"), claims_max=v(100), ttl_max=v(900))
         seen += [client.describe_namespace(v("space")).claims_max]
-        with client.lock((v("a"), v("b")), v(600), holder=v("other"), data=v(b"d"), on_lost=v("kill")) as lease:
+        with client.lock((v("a"), v("b")), ttl=v(600), holder=v("other"), data=v(b"d"), on_lost=v("kill")) as lease:
             token = v(lease.token)
             seen += [lease.path, lease.resources, lease.holder, lease.data, lease.namespace, lease.ticket()]
             lease.update(v(b"e"))

@@ -468,7 +468,7 @@ def test_a_watch_resumes_from_the_archive(tmp_path: Path, monkeypatch: pytest.Mo
     port = free_port()
     with running_node(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
         for _ in range(4):
-            lease = client.acquire("x", 600, auto_renew=False)
+            lease = client.acquire("x", ttl=600, auto_renew=False)
             for _ in range(5):
                 lease.renew()
             lease.release()

@@ -71,7 +71,7 @@ def test_an_asyncio_run_after_an_outage_starts(service: Cluster, wall: WallClock
 @pytest.mark.slow
 def test_one_wrong_clock_does_not_repeat_the_job(service: Cluster, client: lessor.Client) -> None:
     """The first host's clock is decades behind."""
-    client.acquire("job.started", HOUR, data=b"started_ms=1", detached=True, auto_renew=False)
+    client.acquire("job.started", ttl=HOUR, data=b"started_ms=1", detached=True, auto_renew=False)
     service.restart(1)
     assert not run(client)
 
@@ -82,7 +82,7 @@ def test_a_jump_of_the_clusters_clock_does_not_repeat_the_job(
 ) -> None:
     wall.seconds = 2 * HOUR
     data, wall.seconds = markers.make_marker_data(), 0  # the hosts will see no time pass
-    client.acquire("job.started", HOUR, data=data, detached=True, auto_renew=False)
+    client.acquire("job.started", ttl=HOUR, data=data, detached=True, auto_renew=False)
     wall.seconds = 2 * HOUR
     service.restart(1)
     assert not run(client)

@@ -103,7 +103,7 @@ def test_a_run_that_fails_counts(client, caplog):
 
 
 def test_a_long_run_excludes_the_next_without_using_up_its_period(client):
-    lease = client.acquire("job", 600)
+    lease = client.acquire("job", ttl=600)
     assert run(client) is SKIPPED
     lease.release()
     assert run(client)
@@ -113,7 +113,7 @@ def test_a_long_run_excludes_the_next_without_using_up_its_period(client):
 @pytest.mark.usefixtures("long_grace_periods")
 def test_a_call_waits_neither_for_its_periods_run_nor_beyond_its_period(client, wall):
     assert run(client)
-    client.acquire("job", 600)
+    client.acquire("job", ttl=600)
     assert run(client, timeout=None) is SKIPPED
     wall.ms += 2 * HOUR_MS - 1
     assert run(client, timeout=None) is SKIPPED

@@ -255,26 +255,6 @@ def test_only_a_release_by_the_collector_is_logged(
     until(lambda: not client.leases() and "'x' because its block was garbage collected" in caplog.text, "it is logged")
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("is_async", [False, True])
-def test_a_collected_client_names_the_leases_that_it_releases(node, client, caplog, is_async):
-    async def hold(name, **options):
-        own = (lessor.aio if is_async else lessor).connect(node.endpoints, client.namespace)
-        lease = own.acquire(name, ttl=600, **options)
-        if is_async:
-            await lease
-        return own
-
-    for name, options in [("kept", {"detached": True}), ("worker-id", {})]:
-        engine = asyncio.run(hold(name, **options))._connection._engine
-        until(lambda: gc.collect() >= 0 and engine.ended, "the client is collected")  # noqa: B023 - called at once
-        engine.join(60)
-    until(lambda: "released 'worker-id' because its client was garbage collected" in caplog.text, "it is logged")
-    assert "'kept'" not in caplog.text
-    (kept,) = client.describe("kept")
-    assert client.release(kept.token)
-
-
 @pytest.fixture
 def short_interval(monkeypatch):
     monkeypatch.setattr("lessor.client.shared.engine.loss_log.INTERVAL_MS", 1)

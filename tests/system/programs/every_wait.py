@@ -25,13 +25,13 @@ async def wait(kind, decorator, release):
 
 def start_waits(client, ttl, release):
     kinds = {
-        "lock": client.lock(("all", "lock"), ttl),
-        "path": client.lock([lessor.write("all", "path", "a"), lessor.read("all", "path", "b")], ttl),
-        "units": client.lock(lessor.units(("all", "units"), 2, 3), ttl),
+        "lock": client.lock(("all", "lock"), ttl=ttl),
+        "path": client.lock([lessor.write("all", "path", "a"), lessor.read("all", "path", "b")], ttl=ttl),
+        "units": client.lock(lessor.units(("all", "units"), 2, 3), ttl=ttl),
         "once": client.once(("all", "once"), keep=600, ttl=ttl),
         "permit": client.rate_limit(("all", "permit"), 1, per=600),
-        "pool": client.lock_any([("all", "pool", "free"), ("taken", "pool")], ttl),
-        "pair": client.lock_any([("all", "pair", name) for name in "abc"], ttl, count=2),
+        "pool": client.lock_any([("all", "pool", "free"), ("taken", "pool")], ttl=ttl),
+        "pair": client.lock_any([("all", "pair", name) for name in "abc"], ttl=ttl, count=2),
     }
     return [asyncio.create_task(wait(kind, decorator, release)) for kind, decorator in kinds.items()]
 
