@@ -479,7 +479,7 @@ async def test_redis_release_if_owned_leaves_another_callers_lease_alone(api, at
     await api.elsewhere(lock.acquire if holder == "acquire" else getattr(lock, api.enter))
     await release_if_owned(lock)
     assert api.is_taken()
-    await call(lock.release)
+    await call(lock.lease.release)
 
 
 @pytest.mark.slow

@@ -180,7 +180,9 @@ def test_with_and_acquire_can_be_combined(client: lessor.Client) -> None:
 def test_acquire_uses_the_locks_timeout_and_can_be_cancelled(client: lessor.Client) -> None:
     lock, outcomes = client.lock("x", timeout=0.1), []
     with client.lock("x"):
-        assert acquire_result(lambda timeout: client.lock("x", timeout=timeout).acquire()) is False
+        assert acquire_result(lambda timeout: lock.acquire(timeout=timeout)) is False
+        with pytest.raises((AcquireTimeout, Unavailable)):  # the second if the machine stalls
+            lock.acquire()
 
         def wait() -> None:
             with pytest.raises(lessor.AcquireCancelled):

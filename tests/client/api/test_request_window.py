@@ -54,7 +54,7 @@ def test_five_thousand_requests_are_served_in_order_within_the_window() -> None:
 def test_renewals_overtake_queued_requests() -> None:  # P4
     world = World()
     client = world.client()
-    first = client.acquire("first", ttl=3_000)
+    first = client.acquire("first", 3_000)
     world.finish(first)
     world.delivery = lambda hop: () if hop.client == 1 else (1.0,)
     acquire_many(client, 3 * WINDOW)
@@ -88,7 +88,7 @@ def test_queued_requests_can_time_out_or_be_abandoned_unsent() -> None:  # P9
 def test_a_response_to_an_unsent_request_is_ignored() -> None:  # P11
     world = World()
     client = world.client()
-    first = client.acquire("first", ttl=3_000)
+    first = client.acquire("first", 3_000)
     world.finish(first)
     calls = client.protocol._requests
     responses: list[Any] = []
