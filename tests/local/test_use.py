@@ -38,12 +38,12 @@ def run(program, endpoint, **options):
 
 def test_parsing(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert parse_endpoints("local:a/../b") == [f"local:{tmp_path.resolve()}/b"]
+    assert parse_endpoints(f"local:{tmp_path}/a/../b") == [f"local:{tmp_path.resolve()}/b"]
     assert parse_endpoints("local:7411,h2") == ["tcp://local:7411", "tcp://h2:7411"]
     for text in ("local:", "local:a,h1", "h1,local:a", "local:a\0", "/var/locks", "./locks", r"C:\locks"):
         with pytest.raises(lessor.BadRequest, match="local:"):
             lessor.connect(text)
-    lessor.connect("local:b").close()
+    lessor.connect(f"local:{tmp_path}/b").close()
     assert not list(tmp_path.iterdir())
 
 
@@ -152,10 +152,10 @@ def test_the_node_imports_nothing_of_the_application(directory, endpoint, tmp_pa
 
 
 @pytest.mark.slow
-def test_a_relative_path_is_resolved_once_and_gevent_can_start_the_node(directory):
+def test_gevent_can_start_the_node(directory, endpoint):
     pytest.importorskip("gevent")
     program = f"from gevent import monkey; monkey.patch_all()\n{TAKE}import os; os.chdir('my locks')\n{TAKE}"
-    first, second = map(int, run(program, "local:my locks", cwd=directory.path.parent).split())
+    first, second = map(int, run(program, endpoint, cwd=directory.path.parent).split())
     assert second == first + 1
 
 
@@ -163,8 +163,8 @@ def test_a_relative_path_is_resolved_once_and_gevent_can_start_the_node(director
 def test_a_pickled_function_takes_its_directory_along(directory):
     pytest.importorskip("cloudpickle")
     program = """
-import cloudpickle, subprocess, sys, lessor
-lessor.configure("local:my locks")
+import cloudpickle, os, subprocess, sys, lessor
+lessor.configure("local:" + os.path.abspath("my locks"))
 sent = cloudpickle.dumps(lessor.lock("job")(lambda: None))
 subprocess.run([sys.executable, "-c", f"import pickle; pickle.loads({sent})()"], cwd="elsewhere", check=True)
 """

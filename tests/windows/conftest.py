@@ -26,7 +26,7 @@ def isolated(tmp_path, monkeypatch):
 
 @pytest.fixture
 def directory(tmp_path):
-    """The local directory `local:locks`. Its node is stopped after the test."""
+    """The local directory `locks` in the working directory. Its node is stopped after the test."""
     directory = LocalDirectory(tmp_path.resolve() / "locks")
     yield directory
     if directory.is_running():

@@ -18,8 +18,8 @@ from ..support.waiting import until
 from .programs import LESSOR, PYTHON, WAIT_S, read_until, run
 
 COUNT = """
-import pathlib, sys, lessor
-lessor.configure("local:locks", session_timeout=1800)
+import os, pathlib, sys, lessor
+lessor.configure("local:" + os.path.abspath("locks"), session_timeout=1800)
 sys.stdin.readline()
 for _ in range(40):
     with lessor.lock("counter", ttl=3600) as lease:  # so that no stall can end it
@@ -30,7 +30,7 @@ for _ in range(40):
 
 HOLD = f"""
 import os, sys, lessor
-lessor.configure("local:locks", request_timeout={WAIT_S}, session_timeout=1800)
+lessor.configure("local:" + os.path.abspath("locks"), request_timeout={WAIT_S}, session_timeout=1800)
 with lessor.lock("job", ttl=3600) as lease:
     print("holding", os.getpid(), lease.token)
     sys.stdin.read()
@@ -66,21 +66,21 @@ def test_contending_processes_start_one_node_and_lose_no_update(directory, start
 def test_a_killed_holder_frees_its_lock(directory, start):
     # In a virtual environment, the process that was started is only a launcher, so the holder reports its own ID.
     pid, token = map(int, read_until(start(*PYTHON, HOLD).stdout, "holding").split()[1:])
-    with lessor.connect("local:locks") as client:
+    with lessor.connect(f"local:{directory.path}") as client:
         assert client.try_acquire("job") is None
         os.kill(pid, signal.SIGTERM)  # TerminateProcess
         assert client.acquire("job", timeout=WAIT_S).token > token
 
 
 def test_a_killed_node_is_restarted_with_its_lease(directory):
-    with lessor.connect("local:locks") as client:
+    with lessor.connect(f"local:{directory.path}") as client:
         lease = client.acquire("job", ttl=300)
         pid = directory.read_record().pid
         os.kill(pid, signal.SIGTERM)  # TerminateProcess
         lease.renew()
         assert directory.read_record().pid != pid
         assert lease.held
-        with lessor.connect("local:locks") as other:
+        with lessor.connect(f"local:{directory.path}") as other:
             assert other.try_acquire("job") is None
             lease.release()
             assert other.acquire("job").token > lease.token
@@ -88,7 +88,7 @@ def test_a_killed_node_is_restarted_with_its_lease(directory):
 
 
 def test_a_stopped_directory_can_be_backed_up_restored_and_deleted(directory):
-    with lessor.connect("local:locks") as client:
+    with lessor.connect(f"local:{directory.path}") as client:
         client.acquire("job", ttl=300, detached=True)
     backup = (LESSOR, "backup", "locks.lessor", "--from-data", directory.data)
     assert f"in use by process {directory.read_record().pid};" in run(*backup, status=1).stderr
@@ -103,13 +103,13 @@ def test_a_stopped_directory_can_be_backed_up_restored_and_deleted(directory):
 def test_a_node_that_cannot_start_says_why(directory):
     directory.data.mkdir(parents=True)
     (directory.data / "node.db").write_bytes(b"not a database" * 100)
-    with lessor.connect("local:locks") as client:  # noqa: SIM117
+    with lessor.connect(f"local:{directory.path}") as client:  # noqa: SIM117
         with pytest.raises(lessor.KeyRefused, match=r"cannot start the local node: .*node\.db is corrupt"):
             client.acquire("job")
 
 
 def test_a_node_whose_directory_is_being_deleted_grants_nothing_more_and_has_no_successor(directory):
-    with lessor.connect("local:locks") as client:
+    with lessor.connect(f"local:{directory.path}") as client:
         client.acquire("held", ttl=300, detached=True)
         shutil.rmtree(directory.path, ignore_errors=True)  # the files that are open remain
         until(lambda: not directory.is_running(), "the node to exit")
@@ -121,7 +121,7 @@ def test_a_node_whose_directory_is_being_deleted_grants_nothing_more_and_has_no_
         return not directory.path.exists()
 
     until(finish_deleting, "the directory to be gone")
-    with lessor.connect("local:locks") as client:  # noqa: SIM117
+    with lessor.connect(f"local:{directory.path}") as client:  # noqa: SIM117
         with pytest.raises(lessor.Unavailable, match="its leases may still be held"):
             client.acquire("held")
 

@@ -109,7 +109,7 @@ class TestConfiguredDirectory:
 
     @pytest.fixture
     def warnings(self, tmp_path, monkeypatch, caplog):
-        monkeypatch.chdir(tmp_path)
+        monkeypatch.setenv("HOME", str(tmp_path))
         settings._split_variable.cache_clear()
 
         def use(configured, variable):
@@ -125,15 +125,20 @@ class TestConfiguredDirectory:
 
     @pytest.mark.parametrize("variable", ["lessor://hunter2.example/shop", "hunter2.example:7411", "local:/hunter2"])
     def test_it_warns_once_if_it_overrides_the_variable(self, warnings, tmp_path, variable):
-        (warning,) = warnings("local:locks", variable)
+        (warning,) = warnings("local:~/locks", variable)
         assert (str(tmp_path.resolve() / "locks") in warning, "hunter2" in warning) == (True, False)
 
     @pytest.mark.parametrize(
         ("configured", "variable"),
-        [("local:locks", ""), ("local:locks", " local:./locks/"), (None, "local:locks"), ("h1:7411", "local:locks")],
+        [
+            ("local:~/locks", ""),
+            ("local:~/locks", " local:~/./locks/"),
+            (None, "local:~/locks"),
+            ("h1:7411", "local:~/locks"),
+        ],
     )
     def test_other_settings_do_not_warn(self, warnings, configured, variable):
         assert warnings(configured, variable) == []
 
     def test_the_fixtures_do_not_cause_the_warning(self, warnings, lessor_node):
-        assert warnings("local:locks", "lessor://h1/shop") == []
+        assert warnings("local:~/locks", "lessor://h1/shop") == []
