@@ -11,7 +11,7 @@ The path of one command
 2. `app.py` imports the module of the chosen command, which registers its options and the function to run.
 3. `parser.py` takes each option from the command line, the environment or the configuration file (`config.py`, with
    `config_paths.py` for the paths in it). `suggestions.py` corrects typos, and `variables.py` warns about environment
-   variables that have no effect.
+   variables that have no effect. `namespace.py` refuses a namespace that was garbled or cut off.
 4. The command runs. Most connect through `connection.py`, and return one of the codes in `exit_codes.py`.
 5. If the command raises one of lessor's errors, `errors.py` words its cause and remedy.
 

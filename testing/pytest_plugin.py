@@ -53,10 +53,12 @@ def _start_cluster(*args: Any, **kwargs: Any) -> "Cluster":
 
 @contextmanager
 def _as_default(cluster: "Cluster") -> Iterator[None]:
-    """Make `lessor.lock` and everything else that has no explicit client use the cluster."""
+    """Make `lessor.lock` and everything else that has no explicit client use the cluster, also in workers."""
     from ..client.shared.client_ref import drop_outdated_clients  # noqa: PLC0415 - loaded only by tests that use it
+    from ..client.shared.inheritance import pass_settings_to_workers  # noqa: PLC0415 - see above
     from ..client.shared.settings import use_test_cluster  # noqa: PLC0415 - see above
 
+    pass_settings_to_workers()
     try:
         with use_test_cluster(cluster.endpoints, cluster.key):
             yield

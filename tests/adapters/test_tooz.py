@@ -367,12 +367,13 @@ def test_a_url_may_omit_the_port_and_use_units() -> None:
 
 
 @pytest.mark.slow
-def test_a_url_without_a_namespace_warns_about_the_configured_one(lessor_node, monkeypatch, caplog):
-    monkeypatch.setenv("LESSOR_NAMESPACE", "ignored-by-tooz")
+def test_a_url_without_a_namespace_has_that_of_the_settings(lessor_node, monkeypatch):
+    monkeypatch.setenv("LESSOR_NAMESPACE", "shop")
     driver = coordination.get_coordinator(lessor_node.endpoints.replace("tcp:", "lessor:"), b"member")
     driver.start()
+    with driver.get_lock(b"x"):
+        assert lessor_node.client("shop").leases()
     driver.stop()
-    assert "selects the namespace 'ignored-by-tooz'" in caplog.text
 
 
 def test_break_returns_false_if_the_lock_has_changed_hands(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,7 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from lessor.client.shared import settings
+import lessor
+from lessor.client.shared import client_ref, settings
 from lessor.client.shared.engine import local
 from lessor.client.shared.engine.feed import Feed
 from lessor.client.shared.engine.presence import LocalPresence
@@ -40,9 +41,11 @@ def test_a_lookup_that_gets_no_thread_is_tried_again(tmp_path, monkeypatch):
 
 def test_bad_settings_of_the_default_client_do_not_affect_another_client(monkeypatch):
     monkeypatch.setattr(settings, "_configured", settings.Settings())
-    monkeypatch.setenv("LESSOR_ENDPOINTS", "lessor://localhost:7411/one")
+    monkeypatch.setenv("LESSOR_ENDPOINTS", "lessor://127.0.0.1:1/one")
     monkeypatch.setenv("LESSOR_NAMESPACE", "another")
-    assert settings._find_default_namespace() == ("", "default")
+    assert lessor.connect("lessor://127.0.0.1:1/another").namespace == "another"
+    assert lessor.connect(namespace="mine").namespace == "mine"
+    client_ref.drop_outdated_clients()
 
 
 def test_a_client_of_a_local_node_without_a_folder_for_sessions_carries_on_silently(tmp_path, caplog):

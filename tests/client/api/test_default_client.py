@@ -5,7 +5,6 @@ import datetime as dt
 import doctest
 import enum
 import json
-import logging
 import multiprocessing
 import os
 import pickle
@@ -231,21 +230,12 @@ def test_skipped_can_be_stored_as_json():
     assert json.loads(json.dumps(SKIPPED)) == SKIPPED
 
 
-def test_calls_that_ignore_the_namespace_variable_warn_once(node, caplog):
-    with caplog.at_level(logging.WARNING):
-        assert lessor.connect(node.endpoints, "default").namespace == "default"
-        assert caplog.messages == []
-        assert [api.connect().namespace for api in (lessor, lessor.aio)] == ["default"] * 2
-    assert ["LESSOR_NAMESPACE" in message for message in caplog.messages] == [True]
-
-
-def test_a_singleton_without_a_client_moves_only_to_a_namespace_set_in_code(node, monkeypatch, caplog):
+def test_a_singleton_without_a_client_follows_later_settings(node, client, monkeypatch):
     job = singleton("job")(lambda: job_lease().namespace)
-    assert job() == "default"
-    assert "LESSOR_NAMESPACE" in caplog.text
+    assert job() == client.namespace
     monkeypatch.setenv("LESSOR_ENDPOINTS", UNUSED)
     lessor.configure(node.endpoints)
-    assert job() == "default"
+    assert job() == client.namespace
     lessor.configure(node.endpoints, "configured")
     assert job() == "configured"
 

@@ -180,9 +180,7 @@ def test_a_copy_of_a_recipe_follows_the_settings(processes):
 
 @pytest.mark.parametrize("source", ["configure", "url", "variable"])
 def test_a_job_runs_in_the_same_namespace_as_in_its_sender(processes, source):
-    """`singleton` ignores LESSOR_NAMESPACE, so it must also ignore a sender's."""
     processes.become_sender(source)
     job = lessor.singleton(processes.namespace)(lambda: lessor.recipes.job_lease().namespace)
-    expected = "default" if source == "variable" else processes.namespace
-    assert job() == expected
-    assert processes.send(processes.send(job))() == expected
+    assert job() == processes.namespace
+    assert processes.send(processes.send(job))() == processes.namespace

@@ -1,11 +1,15 @@
-"""Every entry point either uses the configured namespace or warns, wherever the setting came from."""
+"""One rule says where the locks are, at every entry point, and settings that would split them are refused."""
 
 import asyncio
 import dataclasses
+import gc
 import inspect
+import io
+import os
 import pickle
 import re
 import weakref
+from contextlib import redirect_stderr
 from unittest import mock
 
 import pytest
@@ -39,42 +43,113 @@ def semaphore(_):
         return lease
 
 
-FOLLOW = [lock, semaphore, lambda _: asyncio.run(lock_async()), lambda cluster: cluster.client()]
 JOBS = [lessor.recipes.singleton("job")(lambda _: lessor.recipes.job_lease()), lambda _: asyncio.run(job_async())]
-IGNORE = [
-    lambda cluster, create=create: create(cluster.endpoints)
-    for create in (lessor.connect, lessor.Client, lessor.aio.connect, lessor.aio.Client)
-]
+LOCKS = [lock, semaphore, lambda _: asyncio.run(lock_async()), *JOBS]
+DEFAULTS = [*LOCKS, lambda _: lessor.default_client(), lambda _: lessor.aio.default_client()]
+CLIENTS = [lessor.connect, lessor.Client, lessor.aio.connect, lessor.aio.Client]
+ENTRIES = [*DEFAULTS, *[lambda _, create=create: create() for create in CLIENTS]]
+each_client = pytest.mark.parametrize("create", CLIENTS, ids=["connect", "Client", "aio.connect", "aio.Client"])
+
+UNUSED = "tcp://127.0.0.1:1"
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("source", ["LESSOR_NAMESPACE", "LESSOR setting"])
-def test_a_namespace_is_never_ignored_silently(lessor_node, monkeypatch, caplog, source):
+@pytest.fixture(autouse=True)
+def _no_settings(monkeypatch):
     monkeypatch.setattr(settings, "_configured", None)
-    in_code = source != "LESSOR_NAMESPACE"
-    monkeypatch.setenv("LESSOR_NAMESPACE", "overridden" if in_code else "shop")
-    if in_code:
-        lessor.configure(namespace="shop")
-    for entry in FOLLOW + JOBS + IGNORE:
-        forget_warnings()
-        caplog.clear()
-        follows = entry in FOLLOW or (in_code and entry in JOBS)
-        assert entry(lessor_node).namespace == ("shop" if follows else "default")
-        assert (f"{source} selects the namespace 'shop'" in caplog.text) != follows
-        assert ("stop the program on all hosts at once" in caplog.text) != follows  # the advice moves these locks
-    assert lessor_node.client("default").namespace == "default"
+    monkeypatch.setattr(settings, "_connected", weakref.WeakKeyDictionary())
+    forget_warnings()
 
 
 @pytest.fixture
-def url(node, monkeypatch):
-    monkeypatch.setattr(settings, "_configured", None)
-    monkeypatch.setattr(settings, "_implicit_clients", weakref.WeakKeyDictionary())
-    forget_warnings()
+def url(node):
     return node.endpoints.replace("tcp://", "lessor://") + "/shop"
 
 
-DEFAULTS = [FOLLOW[0], FOLLOW[1], *JOBS, lambda _: lessor.default_client()]
-CLIENTS = [lessor.connect, lessor.Client, lessor.aio.connect, lessor.aio.Client]
+@pytest.mark.parametrize("source", mostly_slow(["LESSOR_NAMESPACE", "URL", "configure", "configure over a URL"]))
+def test_every_call_has_the_same_namespace(node, url, monkeypatch, caplog, source):
+    endpoints = {"URL": url, "configure over a URL": url + "ping"}.get(source, node.endpoints)
+    monkeypatch.setenv("LESSOR_ENDPOINTS", endpoints)
+    monkeypatch.setenv("LESSOR_NAMESPACE", {"LESSOR_NAMESPACE": "shop", "configure": "overridden"}.get(source, ""))
+    if source.startswith("configure"):
+        lessor.configure(namespace="shop")
+    assert {entry(None).namespace for entry in ENTRIES} == {"shop"}
+    assert {create(node.endpoints).namespace for create in CLIENTS} == {"shop"}
+    assert {create(namespace="default").namespace for create in CLIENTS} == {"default"}
+    assert not caplog.messages
+
+
+@each_client
+def test_a_url_in_the_argument_wins_over_configure(url, create):
+    lessor.configure(UNUSED, "configured")
+    assert create(url).namespace == "shop"
+
+
+def test_a_job_of_staging_does_not_skip_that_of_production(node, monkeypatch):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
+    job = lessor.singleton("billing", min_hold="1d")(lambda: "ran")
+    for namespace, outcome in (("staging", "ran"), ("production", "ran"), ("production", lessor.recipes.SKIPPED)):
+        monkeypatch.setenv("LESSOR_NAMESPACE", namespace)
+        assert job() == outcome
+
+
+def test_no_call_has_endpoints_of_its_own():
+    for entry in [*LOCKS, *ENTRIES[-len(CLIENTS) :]]:
+        with pytest.raises(lessor.BadRequest, match="no endpoints"):
+            entry(None)
+
+
+@each_client
+def test_connect_takes_the_configured_key_only_with_the_configured_endpoints(monkeypatch, tmp_path, create):
+    def find_key(*arguments, **options):
+        return create(*arguments, **options)._config.to_settings().key
+
+    monkeypatch.setattr("lessor.client.shared.client.load_credentials", lambda _: None)
+    monkeypatch.setenv("LESSOR_ENDPOINTS", UNUSED)
+    monkeypatch.setenv("LESSOR_KEY", str(tmp_path / "variable.key"))
+    lessor.configure(key=tmp_path / "configured.key")
+    assert find_key() == str(tmp_path / "variable.key")
+    lessor.configure(UNUSED, key=tmp_path / "configured.key")
+    assert find_key() == str(tmp_path / "configured.key")
+    assert find_key(key="") == ""
+    assert find_key("127.0.0.1:2") == str(tmp_path / "variable.key")
+
+
+@each_client
+def test_connect_never_follows_a_fixture(monkeypatch, create):
+    with settings.use_test_cluster("tcp://127.0.0.1:2", "/missing/fixture.key"):
+        with pytest.raises(lessor.BadRequest, match="no endpoints"):
+            create()
+        monkeypatch.setenv("LESSOR_ENDPOINTS", UNUSED)
+        assert create()._config.endpoints == [UNUSED]
+        monkeypatch.delenv("LESSOR_ENDPOINTS")
+        lessor.configure(UNUSED, "shop")
+        config = create()._config
+    assert (config.endpoints, config.namespace, config.to_settings().key) == ([UNUSED], "shop", None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("variable", ["local:relative", "lessor://127.0.0.1:1/"])
+def test_a_fixture_replaces_endpoints_that_would_be_refused(monkeypatch, lessor_node, variable):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", variable)
+    monkeypatch.setenv("LESSOR_NAMESPACE", "shop")
+    assert {entry(None).namespace for entry in DEFAULTS} == {lessor_node.client().namespace} == {"shop"}
+    monkeypatch.delenv("LESSOR_NAMESPACE")
+    assert lock(None).namespace == lessor_node.client().namespace == "default"
+
+
+@each_client
+def test_connect_refuses_to_choose_between_configure_and_the_variable(monkeypatch, tmp_path, create):
+    lessor.configure("127.0.0.1:1,127.0.0.1:11")
+    for variable in ("hunter2.example", "lessor://127.0.0.1:21/shop", f"local:{tmp_path}"):
+        monkeypatch.setenv("LESSOR_ENDPOINTS", variable)
+        for options in ({}, {"namespace": "shop"}):
+            with pytest.raises(lessor.BadRequest, match="LESSOR_ENDPOINTS names other nodes; remove one") as caught:
+                create(**options)
+            assert "hunter2" not in str(caught.value)
+        assert create(UNUSED)._config.endpoints == [UNUSED]
+    for variable in ("", "lessor://127.0.0.1:11,127.0.0.1:1", UNUSED):
+        monkeypatch.setenv("LESSOR_ENDPOINTS", variable)
+        assert create()._config.endpoints == [UNUSED, "tcp://127.0.0.1:11"]
 
 
 @pytest.mark.slow
@@ -100,6 +175,8 @@ def test_a_list_of_nodes_keeps_the_namespace_of_the_variable(url, node, monkeypa
         lessor.configure(endpoints)
         assert {entry(None).namespace for entry in DEFAULTS} == {"shop"}
     assert not caplog.messages
+    settings.store_settings(None)
+    assert lessor.connect(f"local:{tmp_path}").namespace == "default"
     lessor.configure(f"local:{tmp_path}")
     assert lessor.default_client().namespace == "default"
 
@@ -121,7 +198,7 @@ def test_a_patch_of_the_default_client_reaches_every_caller():
 def test_a_setting_that_contradicts_the_url_is_an_error(url, monkeypatch):
     monkeypatch.setenv("LESSOR_ENDPOINTS", url)
     monkeypatch.setenv("LESSOR_NAMESPACE", "other")
-    entries = [*DEFAULTS[:-1], lambda _: lessor.connect(), lessor.connect, lessor.configure]
+    entries = [*LOCKS, *ENTRIES[-len(CLIENTS) :], *CLIENTS, lessor.configure]
     for entry in entries:
         with pytest.raises(lessor.BadRequest, match="'shop', but LESSOR_NAMESPACE selects 'other'"):
             entry(url)
@@ -172,43 +249,128 @@ def test_spellings_of_a_url(url, text):
 def from_environment(call):
     def use(text):
         with mock.patch.dict("os.environ", LESSOR_ENDPOINTS=text):
-            call()
+            return call()
 
     return use
 
 
 def start_tooz(text):
-    pytest.importorskip("tooz.coordination").get_coordinator(text, b"one")
+    tooz = pytest.importorskip("tooz")
+    try:
+        pytest.importorskip("tooz.coordination").get_coordinator(text, b"one")
+    except tooz.ToozError as error:
+        raise lessor.BadRequest(str(error)) from None
+
+
+def run_command(*arguments):
+    """Raise a usage error as `BadRequest`."""
+    with redirect_stderr(io.StringIO()) as errors:
+        try:
+            code = main(list(arguments))
+        except SystemExit as error:
+            code = error.code
+    if code == 2:
+        raise lessor.BadRequest(errors.getvalue())
+    assert code == 0, errors.getvalue()
+
+
+def create_web_app(text):
+    pytest.importorskip("lessor.web.app").make_app(text, access_token=None)
+
+
+def list_nodes():
+    return os.environ["LESSOR_ENDPOINTS"].split("/")[2]
 
 
 URL_READERS = {
     "connect": lessor.connect,
     "aio.connect": lessor.aio.connect,
-    "connect with a namespace": lambda text: lessor.connect(text, "default"),
     "configure": lessor.configure,
-    "configure with a namespace": lambda text: lessor.configure(text, "default"),
     "connect, from the variable": from_environment(lessor.connect),
+    "aio.connect, from the variable": from_environment(lessor.aio.connect),
+    "connect with nodes, from the variable": from_environment(lambda: lessor.connect(list_nodes())),
+    "configure with nodes, from the variable": from_environment(lambda: lessor.configure(list_nodes())),
     "lock": from_environment(lambda: lock(None)),
+    "aio.lock": from_environment(lambda: asyncio.run(lock_async())),
     "singleton": from_environment(lambda: JOBS[0](None)),
-    "CLI": lambda text: main(["ls", "--endpoints", text]),
-    "CLI, from the variable": from_environment(lambda: main(["ls"])),
+    "aio.singleton": from_environment(lambda: JOBS[1](None)),
+    "CLI": lambda text: run_command("ls", "--endpoints", text),
+    "CLI, from the variable": from_environment(lambda: run_command("ls")),
+    "CLI with nodes, from the variable": from_environment(lambda: run_command("ls", "--endpoints", list_nodes())),
     "tooz": start_tooz,
+    "web": create_web_app,
 }
+each_reader = pytest.mark.parametrize("read", mostly_slow(URL_READERS.values()), ids=URL_READERS)
 
 
-@pytest.mark.parametrize("read", mostly_slow(URL_READERS.values()), ids=URL_READERS)
-def test_a_url_that_was_cut_short_warns_once(node, monkeypatch, caplog, read):
-    monkeypatch.setattr(settings, "_configured", None)
-    for tail, warnings in ((",", 1), ("/", 1), (",/", 1), ("", 0), ("/default", 0), (",/default/", 0)):
-        forget_warnings()
-        settings._split_variable.cache_clear()
-        caplog.clear()
-        read(node.endpoints.replace("tcp", "lessor") + tail)
-        assert caplog.text.count("ends without a namespace") == warnings, tail
+@each_reader
+def test_a_url_that_was_cut_short_is_refused_unless_a_namespace_is_set(node, monkeypatch, read):
+    nodes = node.endpoints.replace("tcp", "lessor")
+    for tail in (",", "/", ",/", "/ "):
+        with pytest.raises(lessor.BadRequest, match=r"ends without a namespace.*/default"):
+            read(nodes + tail)
+    for tail in ("", "/default", ",/default/"):
+        read(nodes + tail)
+        settings.store_settings(None)
+    monkeypatch.setenv("LESSOR_NAMESPACE", "shop")
+    read(nodes + "/")
 
 
-def test_configuring_other_options_keeps_the_locks_where_they_are(url, monkeypatch, caplog):
-    monkeypatch.setenv("LESSOR_ENDPOINTS", "tcp://127.0.0.1:1")
+def test_a_namespace_in_code_or_on_the_command_line_completes_a_url(node, monkeypatch):
+    cut = node.endpoints.replace("tcp", "lessor") + "/"
+    monkeypatch.setenv("LESSOR_ENDPOINTS", cut)
+    assert {create(*given, namespace="default").namespace for create in CLIENTS for given in ([], [cut])} == {"default"}
+    run_command("ls", "--namespace", "default")
+    run_command("status")  # has no namespace
+    start_tooz(cut + "?namespace=shop")
+    for arguments in ([None, "shop"], [cut, "shop"], [cut]):
+        lessor.configure(*arguments)
+        assert {entry(None).namespace for entry in ENTRIES} == {"shop"}
+
+
+@each_reader
+def test_a_namespace_as_an_env_file_leaves_it_is_refused(node, monkeypatch, read):
+    nodes = node.endpoints.replace("tcp", "lessor")
+    for value in ('"shop"', "'shop'", '""', "shop ", " shop", "shop\r", "shop # live", '"shop"#live', "# none"):
+        monkeypatch.setenv("LESSOR_NAMESPACE", value)
+        with pytest.raises(lessor.BadRequest, match=r"LESSOR_NAMESPACE is .* remove them, .* --namespace"):
+            read(nodes)
+    for value in ("my shop", "bob's", "shop#1"):
+        monkeypatch.setenv("LESSOR_NAMESPACE", value)
+        read(nodes)
+
+
+def test_a_namespace_with_quotes_stays_reachable_by_argument(node, monkeypatch, capsys):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
+    monkeypatch.setenv("LESSOR_NAMESPACE", '"shop"')
+    with lessor.connect(namespace='"shop"') as client, client.lock("quoted"):
+        run_command("ls", "--namespace", '"shop"')
+    assert "quoted" in capsys.readouterr().out
+    lessor.configure(namespace='"shop"')
+    assert {entry(None).namespace for entry in ENTRIES} == {'"shop"'}
+
+
+DIRECTORY_READERS = {name: read for name, read in URL_READERS.items() if name != "tooz" and "with nodes" not in name}
+DIRECTORY_READERS["local stop"] = lambda text: run_command("local", "stop", text)
+
+
+@pytest.mark.parametrize("read", mostly_slow(DIRECTORY_READERS.values()), ids=DIRECTORY_READERS)
+def test_a_directory_that_is_not_absolute_is_refused_and_shown(monkeypatch, tmp_path, read):
+    monkeypatch.chdir(tmp_path)
+    for path in ("locks", "./locks", "$HOME/locks", " /locks", '"/locks"', "~no-such-user/locks"):
+        with pytest.raises(lessor.BadRequest, match="absolute path") as caught:
+            read(f"local:{path}")
+        assert repr(f"local:{tmp_path.resolve() / path}") in str(caught.value)
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_directory_may_be_in_the_home_directory(monkeypatch, tmp_path):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    assert lessor.connect("local:~/locks")._config.endpoints == [f"local:{tmp_path.resolve()}/locks"]
+
+
+def test_configuring_again_keeps_what_it_does_not_name(url, node, monkeypatch, caplog):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", "lessor://127.0.0.1:1/variable")
     monkeypatch.setenv("LESSOR_KEY", "missing.key")
     lessor.configure(url, key="")
     lessor.configure(telemetry=False, holder="second")
@@ -216,22 +378,54 @@ def test_configuring_other_options_keeps_the_locks_where_they_are(url, monkeypat
     assert (lease.namespace, lease.holder) == ("shop", "second")
     lessor.configure(namespace="other")
     assert lock(None).namespace == "other"
+    lessor.configure(node.endpoints, key="")
+    assert {entry(None).namespace for entry in DEFAULTS} == {"other"}
+    lessor.configure(url, key="")
+    assert lock(None).namespace == "shop"
     assert not caplog.messages
-    lessor.configure("tcp://127.0.0.1:2")
-    assert "dropped the namespace 'other'" in caplog.text
 
 
-def test_a_client_that_was_made_before_configure_is_warned_about(url, node, monkeypatch, caplog):
-    monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
-    with lessor.connect() as closed:
-        pass
-    deliberate = lessor.connect(namespace="default"), lessor.connect(url)
-    lessor.configure(namespace="first")
-    assert not caplog.text, (closed, deliberate)
-    lessor.configure(node.endpoints, "default")
-    with lessor.connect():
-        lessor.configure(namespace="second")
-    assert "selects the namespace 'second', but this client uses 'default'" in caplog.text
+@each_client
+@pytest.mark.parametrize(
+    ("given", "configured", "refusal"),
+    [
+        ({}, {"namespace": "shop"}, "uses the namespace 'default', but configure.. selects 'shop'"),
+        ({}, {"endpoints": "lessor://127.0.0.1:1/shop"}, "uses the namespace"),
+        ({}, {"endpoints": "127.0.0.1:11"}, "uses the endpoints tcp://127.0.0.1:1, but .* selects 127.0.0.1:11"),
+        ({"endpoints": UNUSED}, {"namespace": "shop"}, "uses the namespace"),
+        ({"namespace": "mine"}, {"endpoints": "127.0.0.1:11"}, "uses the endpoints"),
+        ({"endpoints": UNUSED}, {"endpoints": "127.0.0.1:11"}, None),
+        ({"namespace": "default"}, {"namespace": "shop"}, None),
+        ({"endpoints": "lessor://127.0.0.1:1/mine"}, {"endpoints": "lessor://127.0.0.1:11/shop"}, None),
+        ({}, {"endpoints": "127.0.0.1:1", "namespace": "default"}, None),
+        ({}, {"holder": "me"}, None),
+    ],
+)
+def test_configure_does_not_leave_an_open_client_behind(monkeypatch, create, given, configured, refusal):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", UNUSED)
+    client = create(**given)
+    if refusal:
+        with pytest.raises(lessor.BadRequest, match=f"{refusal}.*close it first"):
+            lessor.configure(**configured)
+        assert settings._configured is None
+        if inspect.isawaitable(closing := client.close()):
+            asyncio.run(closing)
+    lessor.configure(**configured)
+
+
+@each_client
+def test_a_dropped_client_or_the_default_one_does_not_stop_configure(url, monkeypatch, create):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", url)
+    lock(None)
+    gc.disable()
+    try:
+        cycle = [create()]
+        cycle.append(cycle)
+        del cycle
+        lessor.configure(namespace="other")
+    finally:
+        gc.enable()
+    assert lock(None).namespace == "other"
 
 
 def test_every_signature_has_the_shared_options():
