@@ -116,6 +116,7 @@ class CommandLog:
 def add_log_format(parser: Parser) -> None:
     parser.option(
         "--log-format",
+        env=True,
         metavar="FORMAT",
         parse=Choice(*FORMATS),
         default="text",

@@ -28,7 +28,9 @@ def add_name_argument(
 ) -> None:
     """Add the NAME argument and the `--path` switch, which controls how NAME is parsed."""
     parser.positional(help, *extra, required=required, multiple=multiple, runs_command=runs_command)
-    parser.switch("--path", help="treat NAME as a path: users/42 is below users, and / is the whole namespace")
+    parser.switch(
+        "--path", refuses_env=True, help="treat NAME as a path: users/42 is below users, and / is the whole namespace"
+    )
 
 
 def get_path(options: argparse.Namespace) -> Path:

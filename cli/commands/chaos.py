@@ -74,12 +74,13 @@ def register(commands: "Commands[Parser]") -> None:
         failure="a guarantee was violated, or the test could not run",
     )
     add_endpoints(parser)
-    parser.switch("--local", help="start local nodes and inject faults into them")
+    parser.switch("--local", env=True, help="start local nodes and inject faults into them")
     parser.option(
-        "--nodes", metavar="N", parse=positive_int, default_text="3", help="with --local: the number of nodes"
+        "--nodes", env=True, metavar="N", parse=positive_int, default_text="3", help="with --local: the number of nodes"
     )
     parser.option(
         "--seconds",
+        env=True,
         metavar="TIME",
         parse=positive_duration,
         default=DEFAULT_SECONDS,
@@ -88,29 +89,48 @@ def register(commands: "Commands[Parser]") -> None:
     )
     parser.option(
         "--clients",
+        env=True,
         metavar="N",
         parse=positive_int,
         default=DEFAULT_CLIENTS,
         help=f"the number of client processes, at most {CLIENTS_MAX}",
     )
     parser.option(
-        "--faults", metavar="TEXT", parse=non_empty_str, help="inject only faults whose name contains TEXT, e.g. `kill`"
+        "--faults",
+        env=True,
+        metavar="TEXT",
+        parse=non_empty_str,
+        help="inject only faults whose name contains TEXT, e.g. `kill`",
     )
     parser.option(
         "--seed",
+        env=True,
         metavar="N",
         parse=non_negative_int,
         default_text="random",
         help="the random seed, to repeat an earlier run",
     )
     parser.option(
-        "--report", metavar="FILE", parse=non_empty_str, help="write an HTML report with a timeline and the results"
+        "--report",
+        env=True,
+        metavar="FILE",
+        parse=non_empty_str,
+        help="write an HTML report with a timeline and the results",
     )
     parser.option(
-        "--history", metavar="DIR", parse=non_empty_str, help="keep the histories in DIR, which must be empty or new"
+        "--history",
+        env=True,
+        metavar="DIR",
+        parse=non_empty_str,
+        help="keep the histories in DIR, which must be empty or new",
     )
     parser.option(
-        "--namespace", metavar="NAME", parse=non_empty_str, default=DEFAULT_NAMESPACE, help="the namespace to use"
+        "--namespace",
+        env=True,
+        metavar="NAME",
+        parse=non_empty_str,
+        default=DEFAULT_NAMESPACE,
+        help="the namespace to use",
     )
     add_json(parser)
     parser.set_defaults(run=run_command, parser=parser)

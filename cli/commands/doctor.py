@@ -66,7 +66,7 @@ def register(commands: "Commands[Parser]") -> None:
     )
     add_endpoints(parser)
     add_request_timeout(parser, 2.0)
-    parser.switch("--strict", help="treat warnings as failures")
+    parser.switch("--strict", env=True, help="treat warnings as failures")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 

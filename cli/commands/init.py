@@ -52,6 +52,7 @@ def register(commands: "Commands[Parser]") -> None:
     )
     parser.option(
         "--tokens-above",
+        env=True,
         metavar="N",
         parse=_parse_token,
         default=0,

@@ -39,7 +39,7 @@ def register(commands: "Commands[Parser]") -> None:
         failure="the pages could not be written",
     )
     parser.positional("the command, such as lock (default: lessor itself)", required=False, multiple=True)
-    parser.option("--write", metavar="DIR", help="write the pages for all commands to this directory")
+    parser.option("--write", env=True, metavar="DIR", help="write the pages for all commands to this directory")
     parser.set_defaults(run=run, parser=parser)
 
 

@@ -81,8 +81,8 @@ def register(commands: "Commands[Parser]") -> None:
     setup_cluster_command(parser, run_describe)
 
     parser = _add_subcommand(group, "drop", "remove a namespace", DROP_SUMMARY, DROP_EXAMPLES)
-    parser.switch("--force", help="drop it even if it is in use")
-    parser.switch("--yes", help="with --force: do not prompt for confirmation")
+    parser.switch("--force", refuses_env=True, help="drop it even if it is in use")
+    parser.switch("--yes", refuses_env=True, help="with --force: do not prompt for confirmation")
     setup_cluster_command(parser, run_drop)
 
 
@@ -101,9 +101,10 @@ def _add_subcommand(group: "Commands[Parser]", name: str, help_: str, summary: s
 
 def _add_settings(parser: Parser) -> None:
     for name, text in DURATION_SETTINGS.items():
-        parser.option(f"--{name.replace('_', '-')}", metavar="TIME", parse=duration, help=text)
+        parser.option(f"--{name.replace('_', '-')}", env=True, metavar="TIME", parse=duration, help=text)
     parser.option(
         "--claims-max",
+        env=True,
         metavar="N",
         parse=non_negative_int,
         help="the maximum number of claims, held or waiting, and marks",

@@ -83,7 +83,6 @@ def register(commands: "Commands[Parser]") -> None:
         "--search",
         metavar="TEXT",
         parse=non_empty_str,
-        env_var="",
         help="only names that contain this text, ignoring case",
     )
     setup_client_command(parser, run_ls)
@@ -102,9 +101,9 @@ def register(commands: "Commands[Parser]") -> None:
     parser = _add_subcommand(group, "erase", arguments, "delete a register", ERASE_SUMMARY, ERASE_NOTES, ERASE_EXAMPLES)
     add_name_argument(parser, NAME_HELP)
     _add_preconditions(parser, token_required=False)
-    parser.switch("--force", help="erase without a lease, even if another client holds one")
-    parser.switch("--below", help="with --force: also erase all registers below NAME")
-    parser.switch("--yes", help="with --below: do not prompt for confirmation")
+    parser.switch("--force", refuses_env=True, help="erase without a lease, even if another client holds one")
+    parser.switch("--below", refuses_env=True, help="with --force: also erase all registers below NAME")
+    parser.switch("--yes", refuses_env=True, help="with --below: do not prompt for confirmation")
     setup_client_command(parser, run_erase)
 
 
@@ -119,7 +118,12 @@ def _add_subcommand(
 
 def _add_preconditions(parser: Parser, *, token_required: bool) -> None:
     parser.option(
-        "--token", metavar="N", parse=positive_int, required=token_required, help="the fencing token of a lease on NAME"
+        "--token",
+        refuses_env=True,
+        metavar="N",
+        parse=positive_int,
+        required=token_required,
+        help="the fencing token of a lease on NAME",
     )
     parser.option(
         "--version",
@@ -127,7 +131,6 @@ def _add_preconditions(parser: Parser, *, token_required: bool) -> None:
         parse=non_negative_int,
         default_text="any",
         help="the expected current version; 0 if the register must not exist",
-        env_var="",
     )
 
 

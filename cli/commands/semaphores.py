@@ -80,21 +80,25 @@ def register(commands: "Commands[Parser]") -> None:
     )
 
     parser = _add_subcommand(group, "create", "create a semaphore", CREATE_SUMMARY, CREATE_EXAMPLES)
-    parser.option("--limit", metavar="N", parse=positive_int, required=True, help="the number of units")
-    parser.option("--data", metavar="TEXT", default="", default_text="none", help=DATA_HELP, env_var="")
+    parser.option(
+        "--limit", refuses_env=True, metavar="N", parse=positive_int, required=True, help="the number of units"
+    )
+    parser.option("--data", metavar="TEXT", default="", default_text="none", help=DATA_HELP)
     setup_client_command(parser, run_create)
 
     parser = _add_subcommand(group, "update", "replace a semaphore's data", UPDATE_SUMMARY, UPDATE_EXAMPLES)
-    parser.option("--data", metavar="TEXT", required=True, help=DATA_HELP, env_var="")
+    parser.option("--data", metavar="TEXT", required=True, help=DATA_HELP)
     setup_client_command(parser, run_update)
 
     parser = _add_subcommand(group, "resize", "change a semaphore's limit", RESIZE_SUMMARY, RESIZE_EXAMPLES)
-    parser.option("--limit", metavar="N", parse=positive_int, required=True, help="the new number of units")
+    parser.option(
+        "--limit", refuses_env=True, metavar="N", parse=positive_int, required=True, help="the new number of units"
+    )
     setup_client_command(parser, run_resize)
 
     parser = _add_subcommand(group, "delete", "delete a semaphore", DELETE_SUMMARY, DELETE_EXAMPLES)
-    parser.switch("--force", help="delete it even if it is in use")
-    parser.switch("--yes", help="with --force: do not prompt for confirmation")
+    parser.switch("--force", refuses_env=True, help="delete it even if it is in use")
+    parser.switch("--yes", refuses_env=True, help="with --force: do not prompt for confirmation")
     setup_client_command(parser, run_delete)
 
     parser = _add_subcommand(group, "show", "show a semaphore", SHOW_SUMMARY, SHOW_EXAMPLES)

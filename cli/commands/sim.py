@@ -60,20 +60,31 @@ def register(commands: "Commands[Parser]") -> None:
         failure="a guarantee was violated, or too few states were reached",
     )
     parser.option(
-        "--worlds", metavar="N", parse=positive_int, default_text=str(DEFAULT_WORLDS), help="the number of worlds"
+        "--worlds",
+        env=True,
+        metavar="N",
+        parse=positive_int,
+        default_text=str(DEFAULT_WORLDS),
+        help="the number of worlds",
     )
     parser.option(
         "--seed",
+        env=True,
         metavar="N",
         parse=int,
         default_text="random",
         help="the seed of a single world, or the first seed with --worlds",
     )
-    parser.option("--for", metavar="TIME", parse=duration, help="run for this long instead of a fixed number of worlds")
-    parser.option("--jobs", metavar="N", parse=positive_int, default=1, help="the number of processes")
-    parser.option("--mutant", metavar="NAME", parse=non_empty_str, help="inject a known bug; `list` shows them all")
+    parser.option(
+        "--for", env=True, metavar="TIME", parse=duration, help="run for this long instead of a fixed number of worlds"
+    )
+    parser.option("--jobs", env=True, metavar="N", parse=positive_int, default=1, help="the number of processes")
+    parser.option(
+        "--mutant", env=True, metavar="NAME", parse=non_empty_str, help="inject a known bug; `list` shows them all"
+    )
     parser.option(
         "--set",
+        env=True,
         metavar="OPTIONS",
         parse=_split_commas,
         default=[],
@@ -81,11 +92,13 @@ def register(commands: "Commands[Parser]") -> None:
         repeated=True,
         help="override world options, such as clients=1,loss=0",
     )
-    parser.switch("--shells", help="use the production actors and real files, not just the protocol state machines")
-    parser.switch("--exhaustive", help="explore every execution of small worlds (takes minutes)")
-    parser.option("--depth", metavar="N", parse=positive_int, help="with --exhaustive: stop after N steps")
-    parser.switch("--trace", help="with --seed: print every event")
-    parser.switch("--shrink", help="after a failure, look for a smaller world that fails in the same way")
+    parser.switch(
+        "--shells", env=True, help="use the production actors and real files, not just the protocol state machines"
+    )
+    parser.switch("--exhaustive", env=True, help="explore every execution of small worlds (takes minutes)")
+    parser.option("--depth", env=True, metavar="N", parse=positive_int, help="with --exhaustive: stop after N steps")
+    parser.switch("--trace", env=True, help="with --seed: print every event")
+    parser.switch("--shrink", env=True, help="after a failure, look for a smaller world that fails in the same way")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 

@@ -55,7 +55,7 @@ def register(commands: "Commands[Parser]") -> None:
     )
     add_endpoints(parser)
     add_request_timeout(parser, 2.0)
-    parser.switch("--counters", help="also show each node's counters")
+    parser.switch("--counters", env=True, help="also show each node's counters")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 

@@ -94,9 +94,10 @@ def register(commands: "Commands[Parser]") -> None:
         failure="the key may see nothing of what is watched",
     )
     add_name_argument(parser, "print only events for this name", required=False)
-    parser.switch("--below", help="include events for all paths below NAME")
+    parser.switch("--below", refuses_env=True, help="include events for all paths below NAME")
     parser.option(
         "--kind",
+        env=True,
         metavar="KINDS",
         parse=_parse_kinds,
         default=[],
@@ -105,18 +106,24 @@ def register(commands: "Commands[Parser]") -> None:
         help="print only events of these comma-separated kinds",
     )
     parser.option(
-        "--since", metavar="REVISION", parse=non_negative_int, default_text="now", help="start after this revision"
+        "--since",
+        env=True,
+        metavar="REVISION",
+        parse=non_negative_int,
+        default_text="now",
+        help="start after this revision",
     )
     add_endpoints(parser)
     add_request_timeout(parser, 10.0)
     parser.option(
         "--namespace",
+        env=True,
         metavar="NAME",
         parse=non_empty_str,
         default="default",
         help="print only events in this namespace",
     )
-    parser.switch("--all", help="print events in all namespaces, including session events")
+    parser.switch("--all", refuses_env=True, help="print events in all namespaces, including session events")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 

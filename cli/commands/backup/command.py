@@ -69,9 +69,10 @@ def register(commands: "Commands[Parser]") -> None:
         failure="the cluster does not support backups, or the --from-data node is running, empty or corrupt",
     )
     parser.positional("the file to write, or - for stdout", metavar="FILE")
-    parser.switch("--overwrite", help="replace the file if it exists")
+    parser.switch("--overwrite", refuses_env=True, help="replace the file if it exists")
     parser.option(
         "--from-data",
+        env=True,
         metavar="DIR",
         parse=lambda text: Path(non_empty_str(text)),
         default_text="back up the running cluster",
@@ -79,6 +80,7 @@ def register(commands: "Commands[Parser]") -> None:
     )
     parser.option(
         "--store",
+        env=True,
         metavar="STORE",
         parse=parse_store_url,
         default_text="none",

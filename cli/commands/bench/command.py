@@ -81,6 +81,7 @@ def register(commands: "Commands[Parser]") -> None:
     )
     parser.option(
         "--workers",
+        env=True,
         metavar="LIST",
         parse=positive_int_list,
         default=[1, 16, 64],
@@ -89,6 +90,7 @@ def register(commands: "Commands[Parser]") -> None:
     )
     parser.option(
         "--seconds",
+        env=True,
         metavar="TIME",
         parse=positive_duration,
         default=5.0,
@@ -96,11 +98,19 @@ def register(commands: "Commands[Parser]") -> None:
         help="the duration of each run",
     )
     parser.option(
-        "--processes", metavar="N", parse=positive_int, default=1, help="spread the workers over N client processes"
+        "--processes",
+        env=True,
+        metavar="N",
+        parse=positive_int,
+        default=1,
+        help="spread the workers over N client processes",
     )
-    parser.option("--nodes", metavar="N", parse=_parse_node_count, default=3, help="the size of the local cluster")
+    parser.option(
+        "--nodes", env=True, metavar="N", parse=_parse_node_count, default=3, help="the size of the local cluster"
+    )
     parser.option(
         "--directory",
+        env=True,
         metavar="DIR",
         parse=_parse_directory,
         default_text="the system's temporary directory",
@@ -110,10 +120,9 @@ def register(commands: "Commands[Parser]") -> None:
         "--endpoints",
         metavar="LIST",
         parse=endpoint_list,
-        env_var="",
         help="measure this service instead of starting a cluster",
     )
-    parser.switch("--secure", help="encrypt the local cluster's connections")
+    parser.switch("--secure", env=True, help="encrypt the local cluster's connections")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 

@@ -50,9 +50,15 @@ def register(commands: "Commands[Parser]") -> None:
     )
     add_endpoints(parser)
     parser.option(
-        "--every", metavar="TIME", parse=positive_duration, default=1.0, default_text="1s", help="the refresh interval"
+        "--every",
+        env=True,
+        metavar="TIME",
+        parse=positive_duration,
+        default=1.0,
+        default_text="1s",
+        help="the refresh interval",
     )
-    parser.switch("--once", help="print once, without truncating to the terminal height")
+    parser.switch("--once", env=True, help="print once, without truncating to the terminal height")
     parser.set_defaults(run=run, parser=parser, request_timeout=2.0)
 
 
