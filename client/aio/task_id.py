@@ -3,6 +3,7 @@
 import asyncio
 
 from ..runtime.task_ids import asyncio_task_ids, task_id_counter
+from ..shared.task_leases import principals
 from .loop import running_loop
 
 
@@ -20,9 +21,10 @@ def current_task_id() -> int:
 def current_task() -> object:
     """Return an object that lives as long as the current task, or None outside a task."""
     try:
-        return asyncio.current_task()
+        task = asyncio.current_task()
     except RuntimeError:
         return None
+    return principals.get(task, task)
 
 
 def client_scope() -> asyncio.AbstractEventLoop:

@@ -288,10 +288,9 @@ def test_the_commands_for_keys(run, monkeypatch, tmp_path):
     }
 
 
-def test_a_misplaced_secret_is_not_recommended(monkeypatch, tmp_path):
-    monkeypatch.chdir(tmp_path)
+def test_a_misplaced_secret_is_not_recommended(tmp_path):
     secret = uuid.uuid4().hex
-    assert secret not in recommend(parse("ls", "--endpoints", "local:locks", "--key", secret), "ls")
+    assert secret not in recommend(parse("ls", "--endpoints", f"local:{tmp_path}", "--key", secret), "ls")
 
 
 @pytest.mark.slow

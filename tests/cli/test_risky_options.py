@@ -1,4 +1,4 @@
-"""An option that chooses what is locked or destroyed, or that skips a confirmation, never comes from the environment."""
+"""An option that chooses what is locked or destroyed, or skips a confirmation, never comes from the environment."""
 
 import pytest
 

@@ -5,7 +5,7 @@ import warnings
 import pytest
 
 from lessor.client.errors import BadRequest
-from lessor.client.shared.functions import check_callback, warn_about_placeholders
+from lessor.client.shared.functions import check_callback, check_placeholders
 from lessor.client.shared.name_function import NameFunction
 
 
@@ -16,7 +16,7 @@ def withdraw(account, amount):
 def test_a_builtin_without_a_signature_is_accepted():
     check_callback(max, allow_async=False)
     with warnings.catch_warnings(action="error"):
-        warn_about_placeholders(max, [("{default}",)])
+        check_placeholders(max, [("{default}",)])
     assert NameFunction(lambda *args: args, max)((1, 2), {}) == (1, 2)
 
 

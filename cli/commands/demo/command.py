@@ -99,21 +99,23 @@ def register(commands: "Commands[Parser]") -> None:
     )
     parser.option(
         "--seconds",
+        env=True,
         metavar="TIME",
         parse=duration,
         default=DEFAULT_SECONDS,
         default_text="12s",
         help=f"how long the clients compete, {SECONDS_MIN:g}s to {SECONDS_MAX:g}s",
     )
-    parser.switch("--web", help="run an example workload with the dashboard until Ctrl-C")
+    parser.switch("--web", env=True, help="run an example workload with the dashboard until Ctrl-C")
     parser.option(
         "--web-port",
+        env=True,
         metavar="PORT",
         parse=port,
         default=DEFAULT_PORT,
         help="the dashboard's port, with --web; 0 picks a free port",
     )
-    parser.switch("--secure", help="encrypt all connections, with keys for the nodes and the clients")
+    parser.switch("--secure", env=True, help="encrypt all connections, with keys for the nodes and the clients")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 

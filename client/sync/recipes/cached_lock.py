@@ -22,7 +22,7 @@ from ...sansio.extensions.lease_cache import LeaseCache, Turn
 from ...shared import task_leases
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.engine.loss_log import warn_about_collection
-from ...shared.functions import warn_about_placeholders
+from ...shared.functions import check_placeholders
 from ...shared.holds import Hold
 from ...shared.lease import was_released
 from ...shared.recipes import check_name_and_ttl
@@ -136,7 +136,7 @@ class CachedLock(BaseLock):
 
     def __call__(self, function: F) -> F:
         """Decorate a function so that every call holds this lock."""
-        warn_about_placeholders(function, [self._options.resources[0].path])
+        check_placeholders(function, [self._options.resources[0].path])
         return decorate(function, self)
 
     @property

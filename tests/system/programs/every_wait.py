@@ -28,7 +28,7 @@ def start_waits(client, ttl, release):
         "lock": client.lock(("all", "lock"), ttl=ttl),
         "path": client.lock([lessor.write("all", "path", "a"), lessor.read("all", "path", "b")], ttl=ttl),
         "units": client.lock(lessor.units(("all", "units"), 2, 3), ttl=ttl),
-        "once": client.once(("all", "once"), keep=600, ttl=ttl),
+        "once": client.once(("all", "once"), keep=600, ttl=ttl, shield=False),
         "permit": client.rate_limit(("all", "permit"), 1, per=600),
         "pool": client.lock_any([("all", "pool", "free"), ("taken", "pool")], ttl=ttl),
         "pair": client.lock_any([("all", "pair", name) for name in "abc"], ttl=ttl, count=2),
