@@ -5,6 +5,7 @@ import pytest
 from lessor.cli.app import build_parser
 from lessor.cli.config import load_config
 from lessor.cli.parser import Parser, env_var_for
+from lessor.core.variables import find_unknown
 
 from .parsers import PARSERS, env_vars
 
@@ -55,6 +56,12 @@ def test_a_valid_value_is_refused_by_every_command_with_the_option(monkeypatch, 
         assert f"unset {variable}, and pass --{name} " in capsys.readouterr().err
 
 
+def test_config_show_does_not_claim_that_the_variable_is_ignored(monkeypatch, run):
+    assert find_unknown({env_var_for(name): text for name, text in VALUES.items()}) == {}
+    monkeypatch.setenv("LESSOR_READ", "1")
+    assert run("config", "show", "lock").err.startswith("lessor lock: LESSOR_READ is set, but --read ")
+
+
 def test_a_switch_that_is_off_is_refused_without_advice_to_turn_it_on(monkeypatch, run):
     monkeypatch.setenv("LESSOR_READ", "0")
     result = run("lock", "x", "--", "true")
@@ -66,7 +73,7 @@ def test_a_switch_that_is_off_is_refused_without_advice_to_turn_it_on(monkeypatc
 def test_any_other_value_is_ignored(text, monkeypatch, capsys):
     for name in ("PATH", "TOKEN", "YES"):
         monkeypatch.setenv(f"LESSOR_{name}", text)
-    options = resolve("break")
+    options = resolve("break", "--reason", "stuck")
     assert (options.path, options.token, options.yes, capsys.readouterr().err) == (False, None, False, "")
 
 
