@@ -16,7 +16,7 @@ from .continued import ContinuedNode
 
 
 def share_node(config: pytest.Config) -> None:
-    """Start a node for this test run. In every worker, `lessor.connect()` connects to it by default.
+    """Start a node for this test run. In every worker, LESSOR_ENDPOINTS names it.
 
     Call this from `pytest_configure` in a conftest.py. If LESSOR_ENDPOINTS is already set, no node is started: the
     tests use that service, and share its locks and marks with all its other clients. pytest's output then says so.

@@ -27,5 +27,6 @@ def track_engine(engine: LoopEngine) -> None:
 
 def _let_go_of_expired(engine: LoopEngine) -> None:
     for lease in engine.protocol.list_leases():
-        if now_ms() >= engine.protocol.safe_until_ms(lease):
+        # Closing its client leaves a detached lease held, so there is nothing to wait for once renewals have ended.
+        if (lease.detached and engine.loop.is_closed()) or now_ms() >= engine.protocol.safe_until_ms(lease):
             lease.client = None

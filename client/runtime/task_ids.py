@@ -46,14 +46,6 @@ def is_thread_alive(thread: weakref.ref[object]) -> bool:
     return life is not None and not getattr(life, "dead", False)  # a greenlet can outlive its work
 
 
-def identify_caller() -> int:
-    """Return the ID of the current asyncio task or, outside a task, that of the thread, whichever API is in use."""
-    asyncio = sys.modules.get("asyncio")  # it is slow to import, and another thread may be halfway through that
-    loop = asyncio._get_running_loop() if asyncio and hasattr(asyncio, "current_task") else None
-    task = asyncio.current_task(loop) if asyncio and loop else None
-    return current_thread_id() if task is None else asyncio_task_ids.setdefault(task, next(task_id_counter))
-
-
 def list_caller_ids() -> list[int]:
     """Return the IDs that the calling code has in the two APIs: its thread's, and its asyncio task's if it has one."""
     ids = [current_thread_id()]

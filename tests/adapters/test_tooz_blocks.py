@@ -1,5 +1,6 @@
 """No other thread can take a tooz lock away from a `with` block in silence."""
 
+import operator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -41,17 +42,17 @@ def test_a_block_may_release_its_lock_and_acquire_it_again(start):
     assert not lock.acquired
 
 
-def test_a_block_that_has_released_its_lock_leaves_the_next_block_alone(start):
+@pytest.mark.parametrize("method", ["__enter__", "acquire"])
+def test_a_block_that_has_released_its_lock_leaves_the_next_holder_alone(start, method):
     lock = start("a").get_lock(b"x")
     with lock:
         assert lock.release()
-        elsewhere(lock.__enter__)
+        elsewhere(getattr(lock, method))
     assert lock.is_still_owner()
 
 
-def test_a_block_raises_only_if_another_thread_has_stopped_its_coordinator(start):
-    first, second = start("a"), start("b")
-    with first.get_lock(b"x"):
-        first.stop()
-    with pytest.raises(ToozError, match="another thread stopped the coordinator"), second.get_lock(b"x"):
-        elsewhere(second.stop)
+@pytest.mark.parametrize("run", [elsewhere, operator.call])
+def test_a_block_raises_if_its_coordinator_was_stopped(start, run):
+    coordinator = start("a")
+    with pytest.raises(ToozError, match="coordinator was stopped"), coordinator.get_lock(b"x"):
+        run(coordinator.stop)

@@ -73,6 +73,19 @@ def test_a_worker_uses_the_fixtures_node_except_in_connect(lessor_node, node, me
         assert pool.submit(look_around).result() == (True, [node.endpoints])
 
 
+def try_lock(lock):
+    return lock.acquire(blocking=False)
+
+
+@pytest.mark.slow
+def test_a_pool_that_outlives_a_test_follows_the_locks_of_the_next(lessor_node):
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        with settings.use_test_cluster("tcp://127.0.0.1:1", ""):  # that of an earlier test
+            pool.submit(int).result()
+        with lessor.lock("x"):
+            assert pool.submit(try_lock, lessor.lock("x")).result() is False
+
+
 def set_variable(name, value):
     os.environ[name] = value
 

@@ -333,7 +333,7 @@ def test_a_namespace_as_an_env_file_leaves_it_is_refused(node, monkeypatch, read
     nodes = node.endpoints.replace("tcp", "lessor")
     for value in ('"shop"', "'shop'", '""', "shop ", " shop", "shop\r", "shop # live", '"shop"#live', "# none"):
         monkeypatch.setenv("LESSOR_NAMESPACE", value)
-        with pytest.raises(lessor.BadRequest, match=r"LESSOR_NAMESPACE is .* remove them, .* --namespace"):
+        with pytest.raises(lessor.BadRequest, match=r"LESSOR_NAMESPACE is .* remove them, .* as an argument"):
             read(nodes)
     for value in ("my shop", "bob's", "shop#1"):
         monkeypatch.setenv("LESSOR_NAMESPACE", value)
