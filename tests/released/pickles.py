@@ -106,9 +106,9 @@ def _list_samples(blocking: lessor.Client, aio: lessor.aio.Client) -> Iterator[t
         for kind, decorator in decorators.items():
             yield f"{prefix}/decorator/{kind}", decorator
         for kind, decorator in (locks | decorators).items():
-            yield f"{prefix}/function/{kind}", decorator(samples.make_function(api))
+            yield f"{prefix}/function/{kind}", decorator(samples.make_function(api, kind))
             if kind.startswith("rate_limit"):  # the other decorators reject a generator function
-                yield f"{prefix}/generator/{kind}", decorator(samples.make_function(api, generator=True))
+                yield f"{prefix}/generator/{kind}", decorator(samples.make_function(api, kind, generator=True))
         for kind, recipe in samples.make_recipes(api).items():
             yield f"{prefix}/recipe/{kind}", recipe
 

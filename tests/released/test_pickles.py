@@ -168,7 +168,7 @@ class User:
                 self.inside(block)
 
     def use_decorator(self, decorator, kind):
-        self.use_function(decorator(samples.make_function(lessor.aio if self.is_async else lessor)), kind)
+        self.use_function(decorator(samples.make_function(lessor.aio if self.is_async else lessor, kind)), kind)
 
     def use_generator(self, function, kind):
         async def consume(*args):

@@ -130,7 +130,7 @@ def test_every_use_of_a_pickle_is_in_the_senders_namespace(processes, api, kind,
     async def main():
         processes.become_sender("url")
         sample = make_samples(APIS[api])[kind]
-        received = processes.send(sample(samples.make_function(APIS[api])) if use == "@" else sample)
+        received = processes.send(sample(samples.make_function(APIS[api], kind)) if use == "@" else sample)
         with suppress(lessor.recipes.NoSuchGroup, lessor.recipes.LeadershipChanged):  # responses of the service
             if use == "@":
                 await finish(received("key", 1, list))
