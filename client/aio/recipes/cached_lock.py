@@ -164,6 +164,7 @@ class CachedLock(BaseLock):
             if lease is None or was_released(lease):
                 lease = await self._replace_lease(client, cache, start_ms, waited=waited)
             lease._raw_record.acquirer = refer_to_thread()  # an earlier block may have acquired it
+            lease._raw_record.set_in_use(True)
             block.grant(lease)
             statement.entry = block
             task_leases.register(block.task_id, block, call_site)

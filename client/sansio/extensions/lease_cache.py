@@ -80,6 +80,7 @@ class LeaseCache(Generic[L]):
         entry = self._entry
         if entry is not None and self.first is turn:
             entry.used_ms = now_ms
+            entry.record.set_in_use(False)
             if failed:
                 entry.retired = True
         self._turns.pop(turn, None)
@@ -108,6 +109,7 @@ class LeaseCache(Generic[L]):
     def keep(self, lease: L, record: LeaseRecord, now_ms: int) -> None:
         """Cache a lease that has just been granted."""
         self._entry = _Entry(lease, record, record.resources, now_ms, now_ms)
+        record.set_in_use(False)  # until its first block starts
         self._run_soon(partial(self._watch, record))
 
     def is_safe(self, now_ms: int) -> bool:
