@@ -52,7 +52,7 @@ def test_dask_task_continues_after_its_renewals_stopped() -> None:
 
 @pytest.mark.deep
 def test_agno_worker_blocks_its_own_renewals(node: Embedded, namespace: str, client: lessor.Client) -> None:
-    """agno and Prefect renew in the event loop that the work blocks. Here a keeper process can renew."""
+    """agno and Prefect renew in the event loop that the work blocks. Here a thread renews, or a keeper."""
 
     async def outlives(ttl: float) -> bool:
         async with lessor.aio.connect(node.endpoints, namespace) as ours:
