@@ -7,10 +7,12 @@ One thread checks all of a process's clients. It reads their protocols but never
 has nothing to wait for.
 """
 
+import asyncio
+import typing
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ...platforms import native
 from ..clock import now_ms
@@ -18,9 +20,6 @@ from ..runtime.process import register_fork_hook
 from ..sansio.protocol import Protocol
 from ..sansio.records import LeaseRecord
 from .late_renewals import LateRenewals
-
-if TYPE_CHECKING:
-    from .engine import LoopEngine
 
 CHECK_INTERVAL_S: Final = 0.1
 
@@ -31,10 +30,18 @@ _checks: set[weakref.ref["LateLoopCheck"]] = set()  # unlike a `WeakSet`, it can
 _has_thread = native.allocate_lock()
 
 
+class Engine(typing.Protocol):
+    """The part of an engine that the check reads."""
+
+    protocol: Protocol
+    loop: asyncio.AbstractEventLoop
+    ended: bool
+
+
 class LateLoopCheck:
     """Looks after the leases of one engine. Each turn that finds a lease must call `start`, unless it `is_started`."""
 
-    def __init__(self, engine: "LoopEngine", make_protocol: Callable[[], Protocol]) -> None:
+    def __init__(self, engine: Engine, make_protocol: Callable[[], Protocol]) -> None:
         self.is_started = False
         self._engine = engine
         self._renewals = LateRenewals(engine.protocol, make_protocol, self._list_neglected)

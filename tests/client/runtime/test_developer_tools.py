@@ -46,7 +46,7 @@ ASYNCIO_BREAKPOINT = """
 import asyncio, lessor
 async def main():
     async with lessor.aio.connect() as client:
-        async with client.lock("paused", ttl=15, keeper="process") as lease:
+        async with client.lock("paused", ttl=15) as lease:
             breakpoint()
             print("held", lease.held, flush=True)
 asyncio.run(main())
