@@ -6,7 +6,7 @@ import sys
 import time
 
 setting, url, ttl = sys.argv[1], sys.argv[2], float(sys.argv[3])
-block, get_ident = time.sleep, _thread.get_ident  # before they are patched
+get_ident = _thread.get_ident  # before it is patched
 if setting == "gevent":
     from gevent import monkey
 
@@ -29,8 +29,10 @@ class Finder:
 
 async def hold():
     try:
-        async with lessor.aio.connect(url) as client, client.lock("x", ttl=ttl):
-            block(2 * ttl)
+        async with lessor.aio.connect(url) as client, client.lock("x", ttl=ttl) as lease:
+            end = time.monotonic() + 2 * ttl
+            while lease.held and time.monotonic() < end:  # it yields to neither the loop nor a greenlet
+                pass
     except lessor.LeaseLost:
         print("lost", flush=True)
     else:
