@@ -329,6 +329,10 @@ def _interrupt(rng: Random, log: Log, client: Client) -> None:
             log.append(Members(log.state.header.members.epoch + 1, (Voter(1, "tcp://a:1", 11),)))
         case _ if VERSION >= 7:
             report = c.ReportHost(log.state.clock_ms + rng.choice((0, 2_500)), (client.session, client.attach, proof))
+            if VERSION >= 12:
+                kept = [(token, client.session, client.attach) for token in list(log.state.claims.by_token)[:3]]
+                renewals = c.ReportHost(0, (), sum(kept, ()), report.advance_to_ms)
+                log.batch([c.Command(0, 0, 0, 0, renewals)])
             log.batch([c.Command(0, 0, 0, 0, report)])
 
 

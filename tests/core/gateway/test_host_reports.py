@@ -15,11 +15,13 @@ from lessor.core.gateway.host_reports import DeadClient, HostReport
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.peer_policy import NodeSettings
 from lessor.core.paxos.proposer import Proposer
+from lessor.core.state.overdue import HeldLease, list_held
 from lessor.core.wire import versions
 from lessor.core.wire.codec import INT_MAX, decode, encode
 from lessor.core.wire.commands import OpenSession, Ping, ReportHost, Transact, derive_proof
 from lessor.core.wire.messages import Applied, Leadership, Summary, Tick
 from lessor.core.wire.requests import Busy, Redirect, Request
+from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Done
 
 from ...sim.disk import Disk
@@ -229,4 +231,19 @@ def test_a_lease_expires_on_time_after_a_crash_and_downtime() -> None:
     node.run(999)
     assert node.state.held == 1
     node.run(60)
+    assert node.state.held == 0
+
+
+def test_live_holders_outlast_the_downtime_even_if_they_need_several_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk, key = Disk(), b"k" * 16
+    node = LocalNode(disk, HostReport(()))
+    session = node.call(Request(0, 1, 0, OpenSession(key, 60_000, ""))).session
+    claims = [replace(claim(), resources=(Resource((name,)),)) for name in "abcd"]
+    tokens = [node.call(Request(session, 2 + i, 0, one, derive_proof(key))).token for i, one in enumerate(claims)]
+    monkeypatch.setattr(limits, "DEAD_CLIENTS_PER_COMMAND_MAX", 2)
+    node = LocalNode(disk, HostReport((), 3_600_000, tuple(HeldLease(token, session, 0) for token in tokens[:3])))
+    assert node.gateway.has_applied_reports
+    assert node.state.clock_ms >= 3_600_000
+    assert [lease.token for lease in list_held(node.state)] == tokens[:3]
+    node.run(10_100)
     assert node.state.held == 0

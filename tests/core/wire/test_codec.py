@@ -224,7 +224,7 @@ orphaned unresponsive_since_ms windows_ms queues verifier
 216 RenewedMany expires_at_ms skipped
 217 RenewalRun revision count slot clock_ms session expires_at_ms wall_ms who leases
 218 Withdraw numbers
-219 ReportHost advance_to_ms dead
+219 ReportHost advance_to_ms dead kept keep_from_ms
 220 Condition name level node cause remedy
 221 Unblock claim reason
 222 ListTombstones namespace path after
