@@ -80,7 +80,7 @@ These are not on the path of a lock, so read them when you need them.
 - `service.py` runs a node together with its monitoring, for both `lessor serve` and `lessor.embedded`.
 - `embedded.py` runs a node inside an application's process, and `arguments.py` validates the arguments for that.
 - `local.py` adds what the node of a `local:DIR` directory does: it owns the directory, reports the clients that have
-  died, and decides when to exit.
+  died, and decides when to exit. `local_renewals.py` renews the leases of holders that are alive but cannot renew.
 - `peer_state.py` holds what the roles of one node share about their peers, and `peers.py` words the warnings about
   peers that are unreachable, unresponsive or misconfigured.
 - `work_clock.py` measures how long the roles work rather than wait, which tells the gateway when to shed load.

@@ -1,13 +1,19 @@
-"""Advisory locks on whole files. The operating system releases a lock when its file is closed or its process dies.
+"""Advisory locks on files. The operating system releases a lock when its file is closed or its process dies.
 
-A lock belongs to the open file. Unlike `fcntl` locks, two of them conflict even within one process, and closing another
-descriptor for the same file does not release them.
+A lock on a whole file belongs to the open file. Unlike `fcntl` locks, two of them conflict even within one process, and
+closing another descriptor for the same file does not release them.
 """
 
+import errno
+import struct
 import sys
 from pathlib import Path
+from typing import Final
 
 from .files import retry_while_open
+
+HAS_RANGE_LOCKS: Final = sys.platform in ("linux", "darwin")
+"""Whether a process can lock ranges of bytes, and another can ask about them without taking a lock."""
 
 if sys.platform == "win32":
     import ctypes
@@ -47,6 +53,14 @@ if sys.platform == "win32":
         """Like `try_lock`, since there are no forked children to keep the lock from."""
         return try_lock(fd)
 
+    def lock_range(fd: int, start: int, length: int) -> None:  # noqa: ARG001
+        raise OSError(errno.ENOSYS, "see HAS_RANGE_LOCKS")
+
+    unlock_range = lock_range
+
+    def is_range_locked(fd: int, offset: int) -> bool:  # noqa: ARG001
+        return False
+
 else:
     import fcntl
 
@@ -64,6 +78,22 @@ else:
         except (BlockingIOError, PermissionError):
             return False
         return True
+
+    def lock_range(fd: int, start: int, length: int) -> None:
+        """Lock bytes, which need not exist, or raise OSError. Like `try_process_lock`, this belongs to the process."""
+        fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB, length, start)
+
+    def unlock_range(fd: int, start: int, length: int) -> None:
+        fcntl.lockf(fd, fcntl.LOCK_UN, length, start)
+
+    def is_range_locked(fd: int, offset: int) -> bool:
+        """Return whether another process has locked the byte at `offset`."""
+        if sys.platform == "linux":  # the systems order the fields of `struct flock` differently
+            layout, fields, type_index = "hhqqi0q", (fcntl.F_RDLCK, 0, offset, 1, 0), 0
+        else:
+            layout, fields, type_index = "qqihh", (offset, 1, 0, fcntl.F_RDLCK, 0), 3
+        found = struct.unpack(layout, fcntl.fcntl(fd, fcntl.F_GETLK, struct.pack(layout, *fields)))
+        return bool(found[type_index] != fcntl.F_UNLCK)
 
 
 def lock(fd: int) -> None:

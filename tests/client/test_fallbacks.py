@@ -53,8 +53,7 @@ def test_a_client_of_a_local_node_without_a_folder_for_sessions_carries_on_silen
     world = World()
     client = world.client()
     world.finish(client.acquire())
-    protocol = SimpleNamespace(session=client.protocol.session, ends_with_process=True, local_node=None)
-    LocalPresence(tmp_path, protocol).update()
+    LocalPresence(tmp_path, client.protocol).update()
     assert (list(tmp_path.iterdir()), caplog.records) == ([], [])
 
 

@@ -40,7 +40,7 @@ def test_a_client_keeps_its_lease_from_the_old_node_to_the_new_one(directory, en
         directory.stop()
         lease.renew()
         assert client.try_acquire("kept") is None
-        until(lambda: list(directory.sessions.iterdir()), "the session that began on the old node has a file")
+        until(lambda: list(directory.sessions.glob("[0-9]*")), "the session that began on the old node has a file")
         on_new_node = run_release(LAST_RELEASE, "print(client.try_acquire('job'), client.acquire('free').held)")
         assert (on_new_node.stdout, without_progress(on_new_node.stderr)) == ("None True\n", "")
 

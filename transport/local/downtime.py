@@ -6,17 +6,14 @@ It names the entry's slot, and counts only if the journal ends there: a copy, or
 """
 
 import os
-import sys
 from pathlib import Path
 from typing import Final
 
 from ...platforms.boot_id import read_boot_id
-from ...platforms.clock import continuous_ns
 from ...platforms.files import O_BINARY, O_NOFOLLOW
+from .kernel_clock import find_kernel_clock
 
 _NOTE_BYTES: Final = 96
-
-_TIME_OFFSETS: Final = Path("/proc/self/timens_offsets")
 
 
 def measure_downtime_ns(note: bytes, last_slot: int, boot: str, now_ns: int) -> int:
@@ -40,31 +37,20 @@ class DowntimeClock:
     """The note of one directory. Only its node may open it."""
 
     def __init__(self, path: Path) -> None:
-        self._boot, self._offset_ns = read_boot_id(), _read_clock_offset_ns()
+        self._boot, self._clock = read_boot_id(), find_kernel_clock()
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | O_BINARY | O_NOFOLLOW, 0o600)
         self._previous_note = os.read(self._fd, _NOTE_BYTES)
 
     def measure_ms(self, last_slot: int) -> int:
         """Return the time since the last entry that earlier nodes wrote. Call this before serving any client."""
-        if self._offset_ns is None:
+        if self._clock is None:
             return 0
-        now_ns = continuous_ns() - self._offset_ns
+        now_ns = self._clock.now_ns()
         return measure_downtime_ns(self._previous_note, last_slot, self._boot, now_ns) // 1_000_000
 
     def record(self, slot: int) -> None:
         """Note that the entries up to `slot` are about to be written."""
-        if self._offset_ns is not None:
+        if self._clock is not None:
             os.lseek(self._fd, 0, os.SEEK_SET)
             # Only a new file can be written in part, and a note that is too short does not count.
-            os.write(self._fd, format_note(slot, self._boot, continuous_ns() - self._offset_ns))
-
-
-def _read_clock_offset_ns() -> int | None:
-    """Return how far this process's time namespace is ahead of the kernel, or None if there is no way to tell."""
-    if sys.platform != "linux":
-        return 0
-    try:
-        lines = [line.split() for line in _TIME_OFFSETS.read_text(encoding="ascii").splitlines()]
-    except OSError:
-        return 0 if _TIME_OFFSETS.parent.exists() and not _TIME_OFFSETS.exists() else None  # a kernel without them
-    return next((int(line[1]) * 10**9 + int(line[2]) for line in lines if line[0] in ("boottime", "7")), None)
+            os.write(self._fd, format_note(slot, self._boot, self._clock.now_ns()))
