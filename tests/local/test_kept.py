@@ -178,7 +178,10 @@ def test_a_lease_that_has_outlived_its_session_is_kept_again(spawn, client):
 
 @pytest.mark.slow
 def test_a_break_ends_a_kept_lease_and_its_holder_is_told(spawn, client):
-    holder = spawn("try:\n  with client.lock('job', ttl=TTL): hog()\nexcept lessor.LeaseLost as e: print(e.loss.name)")
+    holder = spawn(
+        "client = lessor.connect(sys.argv[1], session_timeout=1800)\n"  # only a session is told the cause
+        "try:\n  with client.lock('job', ttl=TTL): hog()\nexcept lessor.LeaseLost as e: print(e.loss.name)"
+    )
     outlast_ttl(client)
     client.break_lease(client.describe("job")[0].token, "enough")
     assert client.try_acquire("job")
