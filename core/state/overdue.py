@@ -24,7 +24,7 @@ class HeldLease:
 
 
 class OverdueLeases:
-    """Follows one state. Checks are due on the caller's clock, because a holder's deadline runs on in a node's stall."""
+    """Follows one state. Checks are due in real time, because a holder's deadline runs on while the node stalls."""
 
     def __init__(self) -> None:
         self._checks: list[tuple[int, int, int]] = []  # a heap of times, each with a token and its last known deadline
