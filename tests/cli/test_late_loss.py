@@ -1,6 +1,7 @@
 """`lessor lock` and `lessor hold` report a loss that they notice only when the work has ended, and no other."""
 
 import signal
+import subprocess
 
 import pytest
 
@@ -85,9 +86,10 @@ def test_an_expiry_while_the_outcome_is_recorded_is_no_loss(service, run, monkey
 @needs_linux("the state of a process")
 @pytest.mark.slow
 def test_a_frozen_lock_whose_command_has_succeeded_meanwhile(service, client):
-    process = lessor_process(*lock(service, (), "echo $$; kill -STOP $PPID"))
+    process = lessor_process(*lock(service, (), "echo $$; read pid; kill -STOP $pid"), stdin=subprocess.PIPE)
     try:
         command = int(process.stdout.readline())
+        print(process.pid, file=process.stdin, flush=True)
         until(lambda: process_state(process.pid) == "T" and has_process_exited(command), "only the command has ended")
         revoke(client)
         assert client.acquire("job", timeout=60).held

@@ -96,8 +96,10 @@ def test_a_command_that_cannot_be_stopped_is_reported(
 
 
 def find_non_root_child(parent: int) -> int:
-    """Return the PID of a child that does not run as root, or 0 if there is none."""
+    """Return the PID of a descendant that does not run as root, or 0 if there is none."""
     for pid in Path(f"/proc/{parent}/task/{parent}/children").read_text().split():
         if Path(f"/proc/{pid}").stat().st_uid:
             return int(pid)
+        if descendant := find_non_root_child(int(pid)):
+            return descendant
     return 0

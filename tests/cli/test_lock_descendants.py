@@ -150,9 +150,9 @@ def test_the_command_gets_one_sigterm_after_the_witness_was_killed(service: str,
     command = ("lock", "x", "--endpoints", service, "--ttl", "600", "--", sys.executable, "-c", STEP)
     with lessor_process(*command, stdin=subprocess.PIPE, start_new_session=True) as process:
         job = Job(process)
-        (cat,) = list_children(process.pid) - {job.step}
+        (cat,) = list_children(process.pid) - {job.script}  # the step's parent is the guard
         os.kill(cat, number)
-        until(lambda: list_children(process.pid) - {job.step, cat}, "there is a new witness")
+        until(lambda: list_children(process.pid) - {job.script, cat}, "there is a new witness")
         os.kill(process.pid if target == "lessor" else -process.pid, signal.SIGTERM)
         assert job.read_signal() == "SIGTERM"
         until(lambda: not is_pending(process.pid, signal.SIGTERM), "lessor has taken the signal")
