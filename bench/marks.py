@@ -70,7 +70,7 @@ def measure_events(scale: float, rounds: int) -> None:
         pass
 
     async def handle_all(client: lessor.aio.Client, names: list[Any], width: int = 1) -> float:
-        handle, began = client.once(lambda name: name, keep="3d")(do_nothing), time.process_time()
+        handle, began = client.once(lambda name: name, keep="3d", shield=False)(do_nothing), time.process_time()
         for start in range(0, len(names), width):
             await asyncio.gather(*map(handle, names[start : start + width]))
         return (time.process_time() - began) / len(names)
