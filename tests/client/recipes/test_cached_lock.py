@@ -176,7 +176,7 @@ def test_closing_the_client_releases_the_lease_and_fails_local_waiters(
     one: lessor.Client, other: lessor.Client, background: Background
 ) -> None:
     lock = one.cached_lock("x", **KEEP)
-    with lock:
+    with pytest.raises(lessor.LeaseLost, match="client was closed"), lock:  # noqa: PT012 - the block's end raises
         waiter = background(token_of, lock)
         until(lambda: count_turns(one) == 2, "the thread is queued")
         one.close()
