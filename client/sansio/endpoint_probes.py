@@ -100,8 +100,8 @@ class EndpointProbes:
 
     @property
     def is_idle(self) -> bool:
-        """Whether there is nothing to probe or compare, which is the usual case."""
-        return self._round_start_ms is None and not self._probes and len(self._identities) < 2
+        """Whether there is nothing to probe and no conflict, which is the usual case."""
+        return self._round_start_ms is None and not self._probes and len({*self._identities.values()}) < 2
 
     def _list_addresses(self, name: str) -> list[str]:
         return sorted([address for address, its_name in self._names.items() if its_name == name])
