@@ -140,6 +140,26 @@ def test_the_command_can_signal_lessor_as_its_parent(service: str, send: str) ->
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+def test_an_outsider_can_signal_lessor_as_the_parent_that_the_command_has_recorded(service: str, number: int) -> None:
+    with start(*lock(service), "sh", "-c", "echo $PPID; exec sleep 600", count=1) as (process, pids):
+        os.kill(pids[0], number)
+        assert finish(process).code == exit_codes.SIGNALLED + number
+
+
+@pytest.mark.slow
+def test_sigkill_ends_a_descendant_whose_main_thread_has_exited(service: str) -> None:
+    program = (
+        "import ctypes, os, threading; threading.Thread(target=threading.Event().wait).start();"
+        "print(os.getpid(), flush=True); ctypes.CDLL(None).pthread_exit(0)"
+    )
+    with start(*lock(service), "sh", "-c", '"$@"; :', "sh", sys.executable, "-c", program, count=1) as (process, pids):
+        until(lambda: process_state(pids[0]) == "Z", "its main thread has exited")
+        process.kill()
+        finish(process)  # the output ends only with the last thread
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("sender", ["stays", "exits"])
 def test_a_sigterm_for_every_process_reaches_the_command_once(service: str, sender: str) -> None:
     """As from systemd or `pkill -u`. The guard gets its copy last, when a relayed one would be forwarded."""

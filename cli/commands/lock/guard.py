@@ -28,14 +28,14 @@ class GuardedCommand:
     """The command, running below its guard. `pid`, `returncode` and `poll` are like those of `subprocess.Popen`."""
 
     def __init__(
-        self, spawn: Spawn, find_descendants: Callable[[], list[int]], is_sent_by_command: Callable[[int], bool]
+        self, spawn: Spawn, find_descendants: Callable[[], list[int]], is_witness_alive: Callable[[], bool]
     ) -> None:
         """Start the command, or raise OSError. The last two arguments are called in the guard."""
         self.returncode: int | None = None
         self._reports, write_end = os.pipe()
         try:
             os.set_blocking(self._reports, False)
-            self._guard = spawn(_Guard(write_end, find_descendants, is_sent_by_command).fork_command)
+            self._guard = spawn(_Guard(write_end, find_descendants, is_witness_alive).fork_command)
         except BaseException:
             os.close(self._reports)
             raise
@@ -81,9 +81,9 @@ class _Guard:
     """Its methods run in a fork of a multithreaded process, so they must not log, import or take any lock."""
 
     def __init__(
-        self, reports: int, find_descendants: Callable[[], list[int]], is_sent_by_command: Callable[[int], bool]
+        self, reports: int, find_descendants: Callable[[], list[int]], is_witness_alive: Callable[[], bool]
     ) -> None:
-        self._reports, self._find_descendants, self._is_sent_by_command = reports, find_descendants, is_sent_by_command
+        self._reports, self._find_descendants, self._is_witness_alive = reports, find_descendants, is_witness_alive
         self._parent = os.getpid()
         self._command: int | None = None
 
@@ -130,10 +130,17 @@ class _Guard:
                 if self._reap():
                     continue
                 received = signal.sigwaitinfo({signal.SIGCHLD, signal.SIGCONT, *FORWARDED})
-                # `kill $PPID` means `lessor lock`. Other senders, such as systemd, signal that process too.
-                if received.si_signo in FORWARDED and self._is_sent_by_command(received.si_pid):
-                    self._signal_parent(received.si_signo)
+                if received.si_signo in FORWARDED and not self._has_reached_everyone(received):
+                    self._signal_parent(received.si_signo)  # `kill $PPID` means `lessor lock`
             self._kill_descendants()
+
+    def _has_reached_everyone(self, received: "signal.struct_siginfo") -> bool:
+        """Return whether this is a SIGTERM for every process, as from systemd. A second copy could end a cleanup."""
+        return (
+            received.si_signo == signal.SIGTERM
+            and not self._is_witness_alive()
+            and received.si_pid not in self._find_descendants()
+        )
 
     def _reap(self) -> bool:
         """Reap a child, and return whether one had exited. Raise ChildProcessError if there are no children."""
