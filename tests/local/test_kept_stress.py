@@ -15,6 +15,7 @@ from lessor.platforms.file_locks import HAS_RANGE_LOCKS
 
 from ..support.children import ALLOW_FORK
 from ..support.holders import kill_group
+from ..support.waiting import until
 
 pytestmark = pytest.mark.skipif(not HAS_RANGE_LOCKS, reason="the kernel cannot prove a life here")
 
@@ -57,20 +58,23 @@ def test_no_two_holders_overlap_unless_one_is_told(directory, endpoint, tmp_path
     rng, holders = Random(), []
     plan = [(name, fault) for name in NAMES for fault in FAULTS]
     rng.shuffle(plan)
+    kill_at = time.monotonic() + 3
+
+    def have_all_left():
+        nonlocal kill_at
+        if kills_node and time.monotonic() > kill_at and directory.is_running():
+            with suppress(ProcessLookupError, AttributeError):  # the node may not have a record yet
+                os.kill(directory.read_record().pid, signal.SIGKILL)
+            kill_at = time.monotonic() + rng.uniform(2, 6)
+        return all(holder.stdout.read() is not None for holder in holders)
+
     try:
         for name, fault in plan:
             arguments = [endpoint, tmp_path / name, name, fault, rng.choice(("sync", "aio"))]
             command = [sys.executable, *ALLOW_FORK, "-c", HOLDER, *arguments]
             holders.append(subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True))
             os.set_blocking(holders[-1].stdout.fileno(), False)
-        running, deadline, kill_at = list(holders), time.monotonic() + 240, time.monotonic() + 3
-        while running := [holder for holder in running if holder.stdout.read() is None]:  # until its exit or exec
-            assert time.monotonic() < deadline, "a dead holder's lock has stayed"
-            if kills_node and time.monotonic() > kill_at and directory.is_running():
-                with suppress(ProcessLookupError, AttributeError):  # the node may not have a record yet
-                    os.kill(directory.read_record().pid, signal.SIGKILL)
-                kill_at = time.monotonic() + rng.uniform(2, 6)
-            time.sleep(0.05)
+        until(have_all_left, "every holder has exited or called exec, so no dead one's lock has stayed", timeout=240)
         with lessor.connect(endpoint) as client:
             for name in NAMES:
                 assert client.acquire(name, timeout=60)
