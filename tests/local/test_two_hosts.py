@@ -21,9 +21,9 @@ from ..support.waiting import until
 
 pytestmark = needs_linux("the type of a file system")
 
-NFS = 0x6969
+NFS, EXT4 = 0x6969, 0xEF53
 
-FOREIGN = json.dumps({"boot_id": "another boot", "name": "another host"})
+FOREIGN = json.dumps({"boot_id": "another boot", "name": "another host", "is_trusted": False})
 
 NODE_ON_NFS = f"""
 import sys
@@ -36,12 +36,12 @@ sys.exit(main())
 
 @pytest.fixture
 def host(directory, monkeypatch):
-    """Returns the claim of a host, on a directory in a network folder."""
+    """Returns the claim of a host, which by default sees the directory in a network folder."""
     directory.prepare()
-    monkeypatch.setattr(file_systems, "read_type", lambda _: NFS)
 
-    def make(boot_id, name):
+    def make(boot_id, name, file_system=NFS):
         with monkeypatch.context() as patched:
+            patched.setattr(file_systems, "read_type", lambda _: file_system)
             patched.setattr(host_claim, "read_boot_id", lambda: boot_id)
             patched.setattr(socket, "gethostname", lambda: name)
             return host_claim.HostClaim(directory)
@@ -50,8 +50,9 @@ def host(directory, monkeypatch):
 
 
 @pytest.mark.parametrize("boot_ids", [("1", "2"), ("", "")], ids=["known", "unknown"])
-def test_a_second_host_is_refused_until_the_first_has_left(directory, host, boot_ids):
-    first, second = host(boot_ids[0], "a"), host(boot_ids[1], "b")
+@pytest.mark.parametrize("types", [(NFS, NFS), (EXT4, NFS), (NFS, EXT4)], ids=["clients", "owner first", "owner last"])
+def test_a_second_host_is_refused_until_the_first_has_left(directory, host, boot_ids, types):
+    first, second = host(boot_ids[0], "a", types[0]), host(boot_ids[1], "b", types[1])
     first.take()
     with pytest.raises(UnusableDirectory, match="the host 'a'") as refusal:
         second.take()
@@ -64,7 +65,7 @@ def test_a_second_host_is_refused_until_the_first_has_left(directory, host, boot
 def test_a_host_takes_over_the_claim_of_its_killed_node(directory, host, successor):
     host("1", "a").take()
     host(*successor).take()
-    assert tuple(json.loads(directory.claim_file.read_text()).values()) == successor
+    assert tuple(json.loads(directory.claim_file.read_text()).values())[:2] == successor
 
 
 @pytest.mark.parametrize("text", ["", '{"boot_id": "2", "na', "[]"])
@@ -81,12 +82,22 @@ def test_a_failed_write_leaves_no_claim(directory, host, monkeypatch):
     assert not directory.claim_file.exists()
 
 
-def test_a_trusted_file_system_needs_no_claim(directory, host, monkeypatch):
-    host("1", "a").take()
-    monkeypatch.setattr(file_systems, "read_type", lambda _: file_systems.RELIABLE_TYPES[0])
-    claim = host("1", "a")
-    claim.take()
-    assert claim.keep()
+@pytest.mark.parametrize("is_whole", [True, False])
+def test_no_claim_from_its_own_disk_locks_a_host_out(directory, host, is_whole):
+    """As when a volume's node is killed, and a new container starts after a reboot."""
+    host("1", "a", EXT4).take()
+    if not is_whole:
+        directory.claim_file.write_text("")
+    host("2", "b", EXT4).take()
+    assert json.loads(directory.claim_file.read_text())["name"] == "b"
+
+
+@pytest.mark.slow
+def test_a_failed_start_leaves_no_claim(directory):
+    directory.prepare()
+    directory.clock_file.mkdir()
+    result = subprocess.run([sys.executable, "-c", NODE_ON_NFS, "local", "serve", directory.path], check=False)
+    assert result.returncode
     assert not directory.claim_file.exists()
 
 
