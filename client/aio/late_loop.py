@@ -20,6 +20,7 @@ from ..runtime.process import register_fork_hook
 from ..sansio.protocol import Protocol
 from ..sansio.records import LeaseRecord
 from .late_renewals import LateRenewals
+from .loop import call_soon
 
 CHECK_INTERVAL_S: Final = 0.1
 
@@ -47,10 +48,11 @@ class LateLoopCheck:
         self._renewals = LateRenewals(engine.protocol, make_protocol, self._list_neglected)
         self._reference = weakref.ref(self, _checks.discard)
         self._needed_at_ms = 0
+        self._awaits_loop = False  # it has stopped, and calls `start` if it runs again
 
     def start(self) -> None:
         """Have the thread check this engine, whose loop is running."""
-        self._needed_at_ms = now_ms()
+        self._needed_at_ms, self._awaits_loop = now_ms(), False
         _checks.add(self._reference)
         self.is_started = _ensure_thread()  # otherwise the next turn tries again
         self.note_loop(is_stopped=not self.is_started)  # without the thread, nobody would notice a stop
@@ -62,19 +64,28 @@ class LateLoopCheck:
                 lease.is_loop_stopped = is_stopped
                 lease.announce_keep_change()
         if is_stopped:
-            self.is_started = False  # the next turn undoes this at once, since its task may go on to hold the GIL
+            self.is_started = False  # the next turn undoes this
 
     def check(self) -> None:
         """Do what the thread has to do for this engine."""
         if self._has_live_lease():
             self._needed_at_ms = now_ms()
-            self.note_loop(is_stopped=not self._engine.loop.is_running())
+            self._follow_loop()
             self._renewals.start_if_due()
         elif self._engine.ended or now_ms() - self._needed_at_ms >= LINGER_MS:
             _checks.discard(self._reference)
             self.is_started = False
             if self._has_live_lease():  # a turn has brought one since the first look
                 _checks.add(self._reference)
+
+    def _follow_loop(self) -> None:
+        loop = self._engine.loop
+        if not loop.is_running():
+            self.note_loop(is_stopped=True)
+            # A loop that resumes has to undo that by itself, since its first task may keep the GIL from this thread.
+            self._awaits_loop = self._awaits_loop or call_soon(loop, self.start)
+        elif not self.is_started:
+            self.note_loop(is_stopped=False)
 
     def _list_leases(self) -> list[LeaseRecord]:
         """Return the leases, including those that only wait for their marks."""

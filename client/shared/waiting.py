@@ -1,10 +1,11 @@
 """Pending acquires that other threads or tasks can cancel."""
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
-from typing import Self
+from typing import Final, Self
 
-from ...core.wire.commands import Claim, ClaimRequest
+from ...core.wire.commands import Claim, ClaimAny, ClaimRequest
 from ...core.wire.inspection import ListBlockers
 from ...core.wire.results import Blockers
 from ..clock import now_ms
@@ -15,7 +16,23 @@ from ..sansio.acquire import WITHDRAW_GRACE_MS
 from ..sansio.calls import ResultOrError, ignore_result
 from ..sansio.protocol import Protocol
 from ..sansio.records import Acquire, AcquireCallback, AcquireResult, LeaseRecord, LeaseTerms
+from ..states import LeaseState
 from .task_leases import EnclosingLeases
+
+PROMPT_DELIVERY_MS: Final = 10
+"""A grant that reaches its caller within this time is not checked again, which spares the path of every lock."""
+
+
+class GrantLapsed(Exception):
+    """A lease has ended before its caller could receive it. This never reaches the program."""
+
+
+def has_lapsed(protocol: Protocol, record: LeaseRecord) -> bool:
+    """Return whether a grant has ended while it waited for its caller, as when another task blocked the event loop."""
+    if record.state is LeaseState.LOST:
+        return True
+    now = now_ms()
+    return now - record.renewed_ms > PROMPT_DELIVERY_MS and now >= protocol.safe_until_ms(record)
 
 
 class Wait:
@@ -61,12 +78,19 @@ class Wait:
         on_done: AcquireCallback,
         deadline_ms: int | None,
     ) -> None:
-        self._protocol, self._on_done = protocol, on_done
+        self._protocol, self._on_done, self.done = protocol, on_done, False
         self._acquire = protocol.acquire(claim, terms, on_done=self._complete, deadline_ms=deadline_ms)
         if self.cancelled:
             self._withdraw()
         elif self.enclosing is not None or self.on_queued is not None:
             self._acquire.on_queued = partial(self._handle_queued, protocol, self._acquire)
+
+    def prepare_repeat(self, claim: Claim | ClaimAny) -> Claim | ClaimAny:
+        """Return the claim to send again after `GrantLapsed`, which waits only for what is left of its timeout."""
+        self.deadline_ms = None
+        if not claim.wait_ms or self._acquire is None or self._acquire.deadline_ms is None:
+            return claim
+        return replace(claim, wait_ms=max(0, self._acquire.deadline_ms - now_ms()))
 
     def cancel(self) -> None:
         """Fail the wait with AcquireCancelled as soon as it is certain that nothing will be granted."""

@@ -212,6 +212,34 @@ def test_a_node_that_starts_asks_the_kernel_before_it_counts_the_downtime(spawn,
 
 
 @pytest.mark.slow
+def test_a_loop_that_resumes_keeps_its_lease_even_if_its_first_task_keeps_the_gil(spawn, client):
+    holder = spawn(
+        "async def take(): return (c := lessor.aio.connect(sys.argv[1])), await c.acquire('job', ttl=TTL)\n"
+        "async def work(): hog(); lease.check()\n"
+        "with asyncio.Runner() as runner:\n"
+        "  _, lease = runner.run(take())\n"
+        "  while not lease._record.is_loop_stopped: time.sleep(0.01)\n"
+        "  time.sleep(0.2); runner.run(work())"
+    )
+    outlast_ttl(client)
+    assert wake(holder) == "ready"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("looks", ["lease.held", "not lease._record.has_lapsed"], ids=["seen", "unseen"])
+def test_a_node_that_wakes_too_late_does_not_revive_a_lease(spawn, client, directory, looks):
+    client.revision()
+    node = directory.read_record().pid
+    work = (
+        f"os.kill({node}, {signal.SIGSTOP:d})\n    while {looks}: time.sleep(0.01)\n"
+        f"    os.kill({node}, {signal.SIGCONT:d}); hog(); print(lease.held, flush=True); hog()"
+    )
+    holder = spawn(in_asyncio("client.lock('job', ttl=TTL) as lease", work))
+    assert client.acquire("job", timeout=60)
+    assert wake(holder) == "False"
+
+
+@pytest.mark.slow
 def test_a_dead_holder_leaves_no_file(spawn, client, directory):
     client.revision()
     kill(spawn(f"{HOLD})"))

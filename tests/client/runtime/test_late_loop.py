@@ -11,6 +11,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, suppress
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,8 @@ import pytest
 import lessor
 from lessor.client.aio import late_renewals
 from lessor.client.sansio.cluster import History
+from lessor.client.sansio.records import LeaseRecord
+from lessor.client.shared.waiting import Wait
 from lessor.transport.local.directory import LocalDirectory
 
 from ...support.timeouts import escalating_timeouts
@@ -294,3 +297,65 @@ def test_a_blocked_loop_keeps_its_lock_in_each_setting(namespace_url: str, setti
 @pytest.mark.slow
 def test_a_green_thread_is_not_started_because_it_would_hang_the_loop(namespace_url: str) -> None:
     assert run_program("eventlet-threads", namespace_url, TTL) == "lost"
+
+
+async def run_in_block(client: Client, ttl: float, work: Callable[[], None], block: str) -> None:
+    async with BLOCKS[block](client, ttl):
+        work()
+
+
+async def run_once(client: Client, ttl: float, work: Callable[[], None]) -> None:
+    @lessor.aio.once("x", keep=600, ttl=ttl, shield=True, client=client)
+    async def run() -> None:
+        work()
+
+    await run()
+
+
+async def run_job(client: Client, ttl: float, work: Callable[[], None]) -> None:
+    @lessor.aio.singleton("x", every="365d", ttl=ttl, client=client)
+    async def run() -> None:
+        work()
+
+    await run()
+
+
+ENTRIES = {name: partial(run_in_block, block=name) for name in BLOCKS if name != "resume"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("entry", [*ENTRIES, "once", "singleton"])
+def test_work_never_starts_on_a_grant_that_has_expired_on_its_way(
+    namespace_url: str, other: lessor.Client, entry: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The loop is blocked between the grant and the next step of the task that waits for it."""
+    complete, expired, seen = Wait._complete, [], []
+
+    def block_after_first_grant(wait: Wait, result: Any) -> None:
+        if isinstance(result, LeaseRecord) and not expired:
+            expired.append(result.token)
+            asyncio.get_running_loop().call_soon(wait_for_end, other, "x")
+        complete(wait, result)
+
+    async def main() -> None:
+        async with lessor.aio.connect(namespace_url) as client:
+            run = {**ENTRIES, "once": run_once, "singleton": run_job}[entry]
+            with suppress(lessor.LeaseLost):  # after a stall of the machine
+                await run(client, 2 * TTL, lambda: seen.append([each.token for each in other.describe("x")]))
+
+    monkeypatch.setattr(Wait, "_complete", block_after_first_grant)
+    asyncio.run(main())
+    ((token,),) = seen
+    assert token > expired[0]
+
+
+@pytest.mark.slow
+def test_a_client_that_is_closed_while_its_loop_hangs_keeps_nothing(namespace_url: str, other: lessor.Client) -> None:
+    async def main() -> None:
+        client = lessor.aio.connect(namespace_url)
+        await client.acquire("x", ttl=TTL)
+        with ThreadPoolExecutor() as pool:
+            pool.submit(asyncio.run, client.close()).result()
+        wait_for_end(other, "x")
+
+    asyncio.run(main())
