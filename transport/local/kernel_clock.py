@@ -32,7 +32,8 @@ def _read_clock_offset_ns() -> int | None:
     if sys.platform != "linux":
         return 0
     try:
-        lines = [line.split() for line in _TIME_OFFSETS.read_text(encoding="ascii").splitlines()]
+        # As bytes, because a client's thread must not import a codec.
+        lines = [line.split() for line in _TIME_OFFSETS.read_bytes().splitlines()]
     except OSError:
         return 0 if _TIME_OFFSETS.parent.exists() and not _TIME_OFFSETS.exists() else None  # a kernel without them
-    return next((int(line[1]) * 10**9 + int(line[2]) for line in lines if line[0] in ("boottime", "7")), None)
+    return next((int(line[1]) * 10**9 + int(line[2]) for line in lines if line[0] in (b"boottime", b"7")), None)
