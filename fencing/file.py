@@ -14,7 +14,7 @@ from typing import BinaryIO, Final
 from ..core import limits
 from ..core.durations import Duration, to_seconds
 from ..core.errors import BadRequest, Corrupt
-from ..platforms.file_locks import lock, try_lock
+from ..platforms.file_locks import lock, try_lock, unlock
 from ..platforms.fsync import sync_directory, sync_file
 from ..platforms.posix import register_at_fork, require_posix
 from .gate import GuardBusy, reject_if_stale, validate
@@ -42,10 +42,25 @@ def _after_fork_in_child() -> None:
 register_at_fork(after_in_child=_after_fork_in_child)
 
 
+def _open_lock_file(path: Path) -> int:
+    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
+    _locked_fds.add(fd)
+    return fd
+
+
+def close_lock_file(fd: int) -> None:
+    """Unlock and close a file that a `FileGate` has opened."""
+    try:
+        unlock(fd)
+    finally:
+        _locked_fds.discard(fd)
+        os.close(fd)
+
+
 class FileGate:
     """A thread-safe gate that stores tokens in a directory, which processes on the same machine can share.
 
-    Names are never evicted, so the directory grows by one file per name.
+    Names are never evicted, so the directory grows by one file per name, or by two under the middleware.
     """
 
     def __init__(self, directory: str | Path, *, timeout: Duration = limits.FENCE_WAIT_MS / 1000) -> None:
@@ -91,14 +106,12 @@ class FileGate:
         """Hold the directory lock. Use it only around a check and a rename, never around application code."""
         _ensure_directory(self._directory)
         # Lock a dedicated file that is never replaced. A lock on a replaced file would not exclude anyone.
-        lock_fd = os.open(self._directory / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
-        _locked_fds.add(lock_fd)
+        lock_fd = _open_lock_file(self._directory / "lock")
         try:
             self._acquire(lock_fd)
             yield
         finally:
-            _locked_fds.discard(lock_fd)
-            os.close(lock_fd)
+            close_lock_file(lock_fd)
 
     def admit_locked(self, name: str, token: int) -> None:
         """Like `admit`, for callers that are already inside `locked`."""
@@ -113,6 +126,10 @@ class FileGate:
                 sync_file(file.fileno())
             temp_path.replace(path)
             sync_directory(self._directory)
+
+    def _open_running_file(self, name: str) -> int:
+        """Open the file that the running requests of an admitted name lock. Unlike a token file, it is not replaced."""
+        return _open_lock_file(self._path(name).with_suffix(".running"))
 
     def _acquire(self, lock_fd: int) -> None:
         # Poll, because a blocking flock has no timeout and would hang forever if the holder is suspended.

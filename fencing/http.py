@@ -5,15 +5,24 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+import sys
+import time
 from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from dataclasses import dataclass
+from functools import partial
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from urllib.parse import quote, unquote
 
 from ..core import limits
 from ..core.errors import BadRequest, LessorError
+from ..platforms.event_loops import running_loop_id
+from .asgi_stalls import Receive, Send, StallWatch
 from .gate import TOKEN_MAX, Gate, HasToken, StaleToken, TokenGate, resource_of
+from .running import Request, make_draining_request
+from .wsgi_body import call_and_report_end
+
+T = TypeVar("T")
 
 TOKEN_HEADER: Final = "X-Lessor-Token"  # noqa: S105 - a header name, not a secret
 SCOPE_KEY: Final = "lessor.token"
@@ -93,10 +102,13 @@ class ErrorResponse:
 class _RequestChecker:
     """The logic shared by the WSGI and ASGI middleware."""
 
-    def __init__(self, gate: Gate, lease_of: LeaseResolver | None, *, required: bool) -> None:
+    _drain = True  # for pickles that lack it
+
+    def __init__(self, gate: Gate, lease_of: LeaseResolver | None, *, required: bool, drain: bool) -> None:
         self._gate = gate
         self._lease_of = lease_of
         self._required = required
+        self._drain = drain
 
     def extract_token(self, method: str, path: str, header_values: list[str]) -> Presented | ErrorResponse | None:
         """Return the token to check, an error response, or None if the request needs no check."""
@@ -120,23 +132,24 @@ class _RequestChecker:
             return _error_response(HTTPStatus.BAD_REQUEST, "wrong_lease", "this resource is protected by another lease")
         return presented
 
-    def admit(self, presented: Presented) -> ErrorResponse | None:
-        """Return an error response unless the gate accepts the token. May block on a disk or database."""
-        try:
-            self._gate.admit(resource_of(presented), presented.token)
-        except StaleToken as error:
-            # Use 412, because a stale token is a failed precondition. A 409 would invite the client to resolve the
-            # conflict and resubmit, which some clients do automatically.
-            tokens = {"token": error.token, "newest": error.newest}
-            lease = {"namespace": presented.namespace, "name": presented.name}
-            return _error_response(HTTPStatus.PRECONDITION_FAILED, "stale_token", str(error), **lease, **tokens)
-        except LessorError as error:  # fail closed
-            return _error_response(HTTPStatus.SERVICE_UNAVAILABLE, "guard_unavailable", str(error))
-        return None
+    def make_request(self, method: str, presented: Presented) -> Request:
+        """Return a request, whose `end` the caller must call."""
+        name = resource_of(presented)
+        if not self._drain:
+            return Request(self._gate, name, presented.token)
+        return make_draining_request(self._gate, name, presented.token, is_write=self.is_waited_for(method))
+
+    def is_waited_for(self, method: str) -> bool:
+        return self._drain and method not in _SAFE_METHODS
 
 
 class FencingMiddleware:
     """WSGI middleware that rejects requests with a stale fencing token.
+
+    A request waits until the requests with older tokens have ended, so that a former holder cannot overwrite its
+    successor. That covers this process, and with a `FileGate`, all processes that share its directory. Equal tokens
+    run together, and no request waits for a GET, HEAD, OPTIONS or TRACE. Give the server a read timeout, or a client
+    that freezes during an upload blocks its successors.
 
     A token is required if the method is unsafe or `lease_of` returns a lease. Rejected requests get a JSON body,
     whose `error` is one of:
@@ -144,13 +157,19 @@ class FencingMiddleware:
     - `stale_token` (412), along with `token` and `newest`.
     - `token_required` (428): the token is missing.
     - `bad_token` or `wrong_lease` (400): the header is malformed, or names another lease.
-    - `guard_unavailable` (503): the gate could not check the token.
+    - `guard_unavailable` (503): the gate could not check the token, or an older request still runs after ten seconds.
 
     Any other error from the gate, such as a missing database, propagates and fails the request.
     """
 
     def __init__(
-        self, app: Callable[..., Any], gate: Gate, *, lease_of: LeaseResolver | None = None, required: bool = True
+        self,
+        app: Callable[..., Any],
+        gate: Gate,
+        *,
+        lease_of: LeaseResolver | None = None,
+        required: bool = True,
+        drain: bool = True,
     ) -> None:
         """Wrap `app`.
 
@@ -160,28 +179,47 @@ class FencingMiddleware:
             lease_of: returns the lease that protects a request. If None, the lease named in the client's header is
                 trusted, which stops a client with a stale token but not one that names a different lease.
             required: whether unsafe methods require a token. Ignored if `lease_of` is set.
+            drain: whether to wait for the requests with older tokens. A handler that guards its own write needs no
+                wait.
         """
         self._app = app
-        self._checker = _RequestChecker(gate, lease_of, required=required)
+        self._checker = _RequestChecker(gate, lease_of, required=required, drain=drain)
 
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
         value = environ.get("HTTP_X_LESSOR_TOKEN")
         path = environ.get("SCRIPT_NAME", "") + environ.get("PATH_INFO", "")
         path = path.encode("latin-1").decode("utf-8", "replace")  # PEP 3333 passes UTF-8 as Latin-1
-        result = self._checker.extract_token(environ["REQUEST_METHOD"], path, [] if value is None else [value])
+        method = environ["REQUEST_METHOD"]
+        result = self._checker.extract_token(method, path, [] if value is None else [value])
         if isinstance(result, Presented):
             environ[SCOPE_KEY] = result
-            result = self._checker.admit(result)
+            request = self._checker.make_request(method, result)
+            try:
+                result = self._start(request, result)
+                if result is None and self._checker.is_waited_for(method):
+                    return call_and_report_end(self._app, environ, start_response, request.end)
+            except BaseException:
+                request.end()
+                raise
+            request.end()
         if result is None:
             response: Iterable[bytes] = self._app(environ, start_response)
             return response
         start_response(f"{result.status.value} {result.status.phrase}", result.headers)
         return [result.body]
 
+    def _start(self, request: Request, presented: Presented) -> ErrorResponse | None:
+        """Wait until the handler may run, or return the reason why it may not."""
+        pauses = request.pauses()
+        try:
+            while not request.try_start():
+                time.sleep(next(pauses))
+        except LessorError as error:
+            return _describe_rejection(presented, error)
+        return None
+
 
 Scope = MutableMapping[str, Any]
-Receive = Callable[[], Awaitable[Any]]
-Send = Callable[[Any], Awaitable[None]]
 
 
 class AsyncFencingMiddleware:
@@ -189,6 +227,9 @@ class AsyncFencingMiddleware:
 
     Gates that may block on I/O run in a thread to keep the event loop responsive. WebSockets are not checked, because
     checking the handshake would not protect the messages that follow it.
+
+    Under asyncio, the server needs no read timeout. If a write with a stale token stalls in `receive` or `send` for a
+    second or two, that call raises `StaleToken`, and the client gets 412 unless the response has begun.
     """
 
     def __init__(
@@ -198,9 +239,10 @@ class AsyncFencingMiddleware:
         *,
         lease_of: LeaseResolver | None = None,
         required: bool = True,
+        drain: bool = True,
     ) -> None:
         self._app = app
-        self._checker = _RequestChecker(gate, lease_of, required=required)
+        self._checker = _RequestChecker(gate, lease_of, required=required, drain=drain)
         self._gate_is_in_memory = isinstance(gate, TokenGate)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -210,19 +252,55 @@ class AsyncFencingMiddleware:
         key = TOKEN_HEADER.lower().encode()
         values = [value.decode("latin-1") for name, value in scope["headers"] if name.lower() == key]
         result = self._checker.extract_token(scope["method"], scope["path"], values)
-        if isinstance(result, Presented):
-            scope = {**scope, SCOPE_KEY: result}
-            result = (
-                self._checker.admit(result)
-                if self._gate_is_in_memory
-                else await asyncio.to_thread(self._checker.admit, result)
-            )
         if result is None:
             await self._app(scope, receive, send)
             return
+        if isinstance(result, Presented):
+            error = await self._serve(result, {**scope, SCOPE_KEY: result}, receive, send)
+            if error is None:
+                return
+            result = _describe_rejection(result, error)
         headers = [(name.lower().encode(), value.encode()) for name, value in result.headers]
         await send({"type": "http.response.start", "status": result.status.value, "headers": headers})
         await send({"type": "http.response.body", "body": result.body})
+
+    async def _serve(self, presented: Presented, scope: Scope, receive: Receive, send: Send) -> LessorError | None:
+        """Run the application when its turn has come, or return the reason to reject the request."""
+        is_waited_for = self._checker.is_waited_for(scope["method"])
+        request = self._checker.make_request(scope["method"], presented)
+        try:
+            pauses = request.pauses()
+            try:
+                while not await self._call_gate(request.try_start):
+                    await _sleep(next(pauses))
+            except LessorError as error:
+                return error
+            if not is_waited_for:
+                request.end()
+            elif running_loop_id() is not None:
+                return await StallWatch(receive, send, partial(self._call_gate, request.admit)).run(self._app, scope)
+            await self._app(scope, receive, send)
+            return None
+        finally:
+            request.end()
+
+    async def _call_gate(self, function: Callable[[], T]) -> T:
+        return function() if self._gate_is_in_memory else await asyncio.to_thread(function)
+
+
+async def _sleep(seconds: float) -> None:
+    """Sleep under asyncio or Trio. With a `TokenGate`, the middleware runs under either."""
+    await (sys.modules["trio"] if running_loop_id() is None else asyncio).sleep(seconds)
+
+
+def _describe_rejection(presented: Presented, error: LessorError) -> ErrorResponse:
+    if not isinstance(error, StaleToken):  # fail closed
+        return _error_response(HTTPStatus.SERVICE_UNAVAILABLE, "guard_unavailable", str(error))
+    # Use 412, because a stale token is a failed precondition. A 409 would invite the client to resolve the conflict and
+    # resubmit, which some clients do automatically.
+    tokens = {"token": error.token, "newest": error.newest}
+    lease = {"namespace": presented.namespace, "name": presented.name}
+    return _error_response(HTTPStatus.PRECONDITION_FAILED, "stale_token", str(error), **lease, **tokens)
 
 
 def _error_response(status: HTTPStatus, error: str, detail: str, **extra: str | int) -> ErrorResponse:

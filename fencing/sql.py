@@ -428,7 +428,11 @@ def _compile(template: str, paramstyle: Paramstyle, table: str) -> tuple[str, tu
 
 
 class SqlGate:
-    """A gate for the HTTP middleware that stores tokens in a database, using one transaction per check."""
+    """A gate for the HTTP middleware that stores tokens in a database, using one transaction per check.
+
+    The middleware waits only for the older requests in its own process. With several processes or hosts, the handler
+    must also guard its write with `SqlGuard`.
+    """
 
     def __init__(self, guard: SqlGuard, connect: Callable[[], DbApiConnection]) -> None:
         """Each check opens a new connection by calling `connect`, and closes it afterwards."""
