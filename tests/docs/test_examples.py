@@ -146,14 +146,14 @@ def test_file_example_records_the_token(names: dict[str, Any]) -> None:
     assert FileGuard("report.csv").newest() == names["lease"].token
 
 
-def test_http_example_requires_a_token_for_writes(names: dict[str, Any]) -> None:
+def test_http_example_requires_a_token_for_writes_and_for_the_holders_reads(names: dict[str, Any]) -> None:
     block = example("token_headers(lease)")
     printed = run_page_of(block, names)[block]
     assert printed == f'{names["lease"].token}; namespace="default"; name="nightly-report"\n'
     statuses: list[str] = []
-    for method in ("GET", "PUT"):
-        names["app"]({"REQUEST_METHOD": method, "PATH_INFO": "/"}, lambda status, _: statuses.append(status[:3]))
-    assert statuses == ["200", "428"]
+    for method, path in (("GET", "/published/1"), ("PUT", "/published/1"), ("GET", "/"), ("PUT", "/")):
+        names["app"]({"REQUEST_METHOD": method, "PATH_INFO": path}, lambda status, _: statuses.append(status[:3]))
+    assert statuses == ["200", "428", "428", "428"]
 
 
 @pytest.mark.deep
