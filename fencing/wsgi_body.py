@@ -20,7 +20,10 @@ def call_and_report_end(
                 length = int(value)
         return start_response(status, headers, *args, **kwargs)
 
-    body: Iterable[bytes] = app(environ, start_and_note_length)
+    # Flask's test client takes one chunk, and neither asks for more nor closes the response. Unlike a server, it has
+    # already wrapped the environment in a request.
+    may_be_left_open = "werkzeug.request" in environ
+    body: Iterable[bytes] = app(environ, start_and_note_length if may_be_left_open else start_response)
     if type(body) in (list, tuple, environ.get("wsgi.file_wrapper")):
         on_end()  # nothing is left to run, and servers have shortcuts for these types
         return body
@@ -54,7 +57,7 @@ class _Body:
         return chunk
 
     def _look_ahead(self, chunks: Iterator[bytes]) -> None:
-        """Run what follows the last chunk now, since a server may stop at the Content-Length (PEP 3333)."""
+        """Run what follows the last chunk now, since nobody may ask again."""
         for excess in chunks:
             if excess:  # the length was wrong, which is for the server to handle
                 self._chunks = itertools.chain([excess], chunks)

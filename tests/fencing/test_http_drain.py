@@ -355,7 +355,8 @@ def test_a_write_after_the_last_byte_is_waited_for(gate, impatient):
         statuses.append(successor.request(2))
 
     body = FencingMiddleware(app, gate)(make_environ(1), ignore)
-    assert next(iter(body)) == b"ok"
+    assert (next(iter(body)), statuses) == (b"ok", []), "the response does not wait for the work that follows it"
+    assert list(body) == []
     assert (statuses, successor.request(2)) == ([503], 200)
 
 
@@ -364,7 +365,8 @@ def test_a_body_that_exceeds_its_length_is_passed_on():
         start_response("200 OK", [("Content-Length", "1")])
         yield from (b"a", b"b", b"c")
 
-    assert list(FencingMiddleware(app, TokenGate())(make_environ(1), ignore)) == [b"a", b"b", b"c"]
+    environ = make_environ(1) | {"werkzeug.request": None}
+    assert list(FencingMiddleware(app, TokenGate())(environ, ignore)) == [b"a", b"b", b"c"]
 
 
 @pytest.mark.parametrize("body", [[b"ok"], FileWrapper(io.BytesIO(b"ok"))], ids=["list", "file"])
