@@ -24,8 +24,6 @@ from ...client.shared.settings import (
 )
 from .connection import DbApiConnection, guard_for
 from .internals import check_internals
-from .once import refuse_once_in_transactions
-from .plain_locks import watch_plain_locks
 
 
 class LessorConfig(AppConfig):
@@ -35,8 +33,6 @@ class LessorConfig(AppConfig):
     def ready(self) -> None:
         if hasattr(settings, "LESSOR"):  # otherwise the project may have called `configure` itself
             _configure(settings.LESSOR, may_override_url=False)
-        watch_plain_locks()
-        refuse_once_in_transactions()
         setting_changed.connect(_on_setting_changed)
         checks.register(_check_databases)  # not with the database tag, which a plain `check` may skip
         checks.register(_check_servers, checks.Tags.database)

@@ -1,22 +1,17 @@
 """Handles the queries of a locked block that bypass the fenced transaction, because of a cache or a router."""
 
-import re
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from functools import cache, partial
 from importlib import import_module
-from typing import Any, Final
+from typing import Any
 
 from django.apps import apps
-from django.conf import settings
-from django.db import connections, router
+from django.db import router
 
-from ...client.warnings import warn_caller
-from .internals import in_transaction
-
-_WRITE: Final = re.compile(
-    r"(?:\s|/\*.*?\*/|--[^\n]*)*+(?:WITH\b.*?[()]\s*)?(?:INSERT|UPDATE|DELETE|MERGE|REPLACE)\s",
-    re.IGNORECASE | re.DOTALL,
-)
+from ...client.errors import LockMisused
+from .internals import in_transaction, list_connections
+from .writes import watch_writes
 
 
 @contextmanager
@@ -34,47 +29,39 @@ def bypassing_query_cache() -> Iterator[None]:
 
 
 @contextmanager
-def watching_other_databases(using: str, is_locked: Callable[[Any], bool]) -> Iterator[None]:
-    """Warn about the queries that can lose an update although the lease is held throughout."""
-    routed = bool(settings.DATABASE_ROUTERS)
-    others = [other for other in connections.all(initialized_only=not routed) if other.alias != using]
-    outliving = [other for other in others if in_transaction(other)]
+def refusing_other_databases(using: str, is_locked: Callable[[Any], bool]) -> Iterator[None]:
+    """Refuse writes in the other transactions that are open now, which may commit after the lock is released."""
 
-    def watch(execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:  # noqa: FBT001
-        other = context["connection"]
+    def check(other: Any) -> None:
         if not is_locked(other):
-            if _WRITE.match(str(sql)):
-                if other in outliving:
-                    _warn(
-                        using,
-                        f"writes to {other.alias!r}, whose transaction may commit after the lock is released",
-                        f"pass using={other.alias!r}, or nest one block for each database",
-                    )
-            elif routed and (model := _find_replicated_model(str(sql), other, using)):
-                _warn(
-                    using,
-                    f"reads {model} from {other.alias!r}, which may lack the previous holder's commit",
-                    f"add .using({using!r}) to the query",
-                )
-        return execute(sql, params, many, context)
+            raise LockMisused(
+                f"locked_transaction protects the database {using!r}, but its block writes to {other.alias!r}, whose "
+                "transaction began earlier and may commit after the lock is released; pass "
+                f"using={other.alias!r}, or nest one block for each database"
+            )
 
     with ExitStack() as stack:
-        for other in others:
-            # Not `execute_wrapper`, which removes the last wrapper, even if `connection_created` has added that one.
-            other.execute_wrappers.append(watch)
-            stack.callback(other.execute_wrappers.remove, watch)
+        for other in list_connections():
+            if other.alias != using and in_transaction(other):
+                checks = watch_writes(other).checks
+                stack.callback(checks.pop, check, None)
+                checks[check] = partial(check, other)
         yield
 
 
-def _find_replicated_model(sql: str, connection: Any, primary: str) -> str | None:
-    """Return the name of a model in the query that the routers write to `primary`, but read from elsewhere."""
-    for model in apps.get_models():
-        table = connection.ops.quote_name(model._meta.db_table)  # noqa: SLF001 - public despite its name
-        if f"FROM {table}" in sql and router.db_for_write(model) == primary != router.db_for_read(model):
-            return str(model.__name__)
-    return None
+@cache
+def bypass_replicas(is_in_block: Callable[[Any], bool]) -> None:
+    """From now on, read a model from the database that it is written to, while that has a locked block open.
 
+    A replica may lack the previous holder's commit. A query with `using` does not ask the routers.
+    """
+    original = router.db_for_read
 
-def _warn(using: str, problem: str, advice: str) -> None:
-    message = f"locked_transaction protects the database {using!r}, but its block {problem}; {advice}"
-    warn_caller(message, skip=("django", "cachalot"))
+    def db_for_read(model: Any, **hints: Any) -> Any:
+        if router.routers and (locked := [each.alias for each in list_connections() if is_in_block(each)]):
+            with suppress(Exception):  # a router may raise for a model that must not be written
+                if (alias := router.db_for_write(model, **hints)) in locked:
+                    return alias
+        return original(model, **hints)
+
+    router.db_for_read = db_for_read  # not in the list of routers, which Django rebuilds when a test overrides them

@@ -15,7 +15,6 @@ _OTHER_NAMES: Final = (
     "autocommit",
     "connection",
     "ensure_connection",
-    "execute_wrappers",
     "needs_rollback",
     "validate_no_atomic_block",
     "wrap_database_errors",
@@ -52,13 +51,25 @@ def only_test_case_is_open(connection: Any) -> bool:
     return bool(blocks) and all(block._from_testcase for block in blocks)  # noqa: SLF001 - as in `atomic(durable=True)`
 
 
-def list_atomic_blocks(connection: Any) -> list[Any]:
-    """Return the application's open blocks. Plain locks work with any Django, so if in doubt there are none."""
-    return [block for block in getattr(connection, "atomic_blocks", ()) if not getattr(block, "_from_testcase", True)]
+def list_connections() -> list[Any]:
+    """Return the connections that this thread has used. Before Django 4.1, this creates the others too."""
+    return list(connections.all() if _IS_OLD_DJANGO else connections.all(initialized_only=True))
+
+
+def in_atomic_block(connection: Any) -> bool:
+    """Return whether the application has an `atomic` block open. Those around a TestCase do not count."""
+    if not connection.in_atomic_block:
+        return False
+    if _IS_OLD_DJANGO:  # it shows only whether a TestCase is running, so no block counts during one
+        return getattr(transaction.Atomic, "_ensure_durability", False)
+    return not only_test_case_is_open(connection)
 
 
 def in_transaction(connection: Any) -> bool:
     """Return whether the application has a transaction open. Unlike `get_autocommit`, this never connects."""
-    if connection.atomic_blocks:
-        return not only_test_case_is_open(connection)
+    if connection.in_atomic_block:
+        return in_atomic_block(connection)
     return connection.connection is not None and not connection.autocommit
+
+
+_IS_OLD_DJANGO: Final = bool(list_missing_features())

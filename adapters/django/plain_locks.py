@@ -1,45 +1,89 @@
-"""Warns about a plain lock that is taken and released inside `atomic`, and is therefore free before the commit."""
+"""Refuses a write under a plain lock that would commit after the release, when the next holder has read the old rows.
 
-import logging
+Keeping the lock until the commit instead would cause deadlocks with row locks, which neither side can see.
+"""
+
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
-from django.db import connections
-
-from ...client.shared import holds
-from ...client.shared.lease import BaseLease
-from ...client.warnings import is_first_warning
+from ...client.errors import LockMisused
+from ...client.shared.lease import BaseLease, was_released
 from ...core.text import format_name
 from ...core.wire.resources import WRITE
-from .internals import list_atomic_blocks, list_missing_features
-
-log = logging.getLogger("lessor.adapters.django")
-
-
-def watch_plain_locks() -> None:
-    """Watch until the first warning. It is logged, because `warnings` can be set to raise in a program that works."""
-    if not list_missing_features():  # plain locks must work with any Django, even if that means no warning
-        holds.on_grant = _on_grant
+from .internals import in_atomic_block, list_connections
+from .writes import find_writes, watch_writes
 
 
-def _on_grant(lease: BaseLease) -> Callable[[], None] | None:
-    if WRITE not in [resource.mode for resource in lease.resources]:  # a reader or a semaphore guards no update
-        return None
-    blocks = [(each, block) for each in connections.all(initialized_only=True) for block in list_atomic_blocks(each)]
-    return partial(_warn_if_open, lease.path, blocks) if blocks else None
+class _Blocks:
+    """The locked blocks that were entered in a connection's current `atomic` block, and so end before it commits."""
+
+    def __init__(self, alias: str) -> None:
+        self._alias = alias
+        self._blocks: list[Callable[[], BaseLease | None]] = []
+
+    def add(self, get_lease: Callable[[], BaseLease | None]) -> None:
+        while self._blocks and not _is_locking(self._blocks[-1]()):  # a transaction may take thousands of locks
+            self._blocks.pop()
+        self._blocks.append(get_lease)
+
+    def mark_refused(self) -> list[BaseLease]:
+        """Note a refusal in the leases of the blocks that are still open, and return those."""
+        leases = [lease for get_lease in self._blocks if (lease := get_lease()) and _is_locking(lease)]
+        for lease in leases:
+            lease._was_refused = True  # noqa: SLF001 - package-private
+        return leases
+
+    def __call__(self) -> None:
+        if leases := self.mark_refused():
+            raise _make_error(
+                f"this write to the database {self._alias!r} would commit after the release of the lock "
+                f"{format_name(leases[-1].path)}, because the transaction began first (is ATOMIC_REQUESTS set?)"
+            )
+        self._blocks.clear()
 
 
-def _warn_if_open(path: tuple[str, ...], blocks: list[tuple[Any, Any]]) -> None:
-    aliases = [connection.alias for connection, block in blocks if block in connection.atomic_blocks]
-    if not aliases:
-        return
-    holds.on_grant = None  # later locks need not pay for the check
-    if is_first_warning("plain_lock_in_atomic"):
-        log.warning(
-            "the lock %s was released inside an atomic block on the database %r (is ATOMIC_REQUESTS set?), so the next "
-            "holder can read rows from before the commit; if the lock protects rows, use "
-            "lessor.adapters.django.locked_transaction. This is logged only once",
-            format_name(path),
-            aliases[0],
-        )
+def guard_block(get_lease: Callable[[], BaseLease | None]) -> None:
+    # Without autocommit, a block may still commit its own work, so there only the release is checked.
+    for connection in filter(in_atomic_block, list_connections()):
+        if (blocks := _find_blocks(connection)) is None:
+            blocks = watch_writes(connection).checks[_Blocks] = _Blocks(connection.alias)
+        blocks.add(get_lease)
+
+
+def mark_refused(connection: Any) -> None:
+    """Tell the jobs that were called in this connection's transaction that it has kept their work from running."""
+    if (blocks := _find_blocks(connection)) is not None:
+        blocks.mark_refused()
+
+
+def find_uncommitted_write(lease: BaseLease) -> LockMisused | None:
+    for connection in list_connections():
+        writes = find_writes(connection)
+        if writes and writes.has_any_after(lease._granted_at_tick) and _is_exclusive(lease) and lease.held:  # noqa: SLF001
+            return _make_error(
+                f"the lock {format_name(lease.path)} has been released before the commit of a write to the database "
+                f"{connection.alias!r} (is ATOMIC_REQUESTS set?)"
+            )
+    return None
+
+
+def _find_blocks(connection: Any) -> _Blocks | None:
+    blocks = writes.checks.get(_Blocks) if (writes := find_writes(connection)) else None
+    return blocks if isinstance(blocks, _Blocks) else None
+
+
+def _is_locking(lease: BaseLease | None) -> bool:
+    return lease is not None and not was_released(lease) and _is_exclusive(lease)
+
+
+def _is_exclusive(lease: BaseLease) -> bool:
+    """A reader or a semaphore guards no update."""
+    return WRITE in [resource.mode for resource in lease.resources]
+
+
+def _make_error(problem: str) -> LockMisused:
+    return LockMisused(
+        f"{problem}, so an update could be lost; use lessor.adapters.django.locked_transaction instead, or take the "
+        "lock before the transaction begins and release it after the commit, or pass the whole locked function to "
+        "transaction.on_commit, never only its write"
+    )

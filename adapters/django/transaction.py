@@ -32,7 +32,7 @@ from ..fences import Fences
 from ..self_waits import OpenTransaction
 from ..transactions import TransactionLeases, exclusive_resources
 from .connection import DbApiConnection, guard_for
-from .detours import bypassing_query_cache, watching_other_databases
+from .detours import bypass_replicas, bypassing_query_cache, refusing_other_databases
 from .internals import WRAPPED_METHODS, check_internals, in_transaction, incompatible, only_test_case_is_open
 from .pooler import detect_pooler, reserve_server
 
@@ -58,15 +58,12 @@ def locked_transaction(
     exclusive. A takeover by ticket keeps the token, and so is not fenced. MariaDB and MySQL refuse a lease.
 
     `on_commit` callbacks run after the release. A transaction may lock a name again, or a child after its parent.
-    Nested blocks for several databases share the lease, but commit separately, and each only once. Two kinds of query
-    inside a block cause a RuntimeWarning:
+    Nested blocks for several databases share the lease, but commit separately, and each only once.
 
-    - A write to another database whose transaction began before the block, as under ATOMIC_REQUESTS. Pass that database
-      as `using`, or nest a block for it. Other writes to another database commit within the block and cause no warning,
-      but are not fenced.
-    - A read of a protected model that a router sends to a replica. Add `.using(...)` to the query.
-
-    To turn these warnings into errors, call `warnings.filterwarnings("error", "locked_transaction")`.
+    The ORM refuses a write to another database whose transaction began before the block, as under ATOMIC_REQUESTS.
+    Pass that database as `using`, or nest a block for it. Other writes to another database commit within the block, but
+    are not fenced. A model that the routers write to the locked database is also read from there, unless the query says
+    `.using(...)`.
 
     In SQLite's IMMEDIATE mode, do not put this inside `atomic`, and exempt views that lock from ATOMIC_REQUESTS. The
     outer transaction would hold SQLite's write lock during the wait, so the lock's holder could not write.
@@ -86,7 +83,8 @@ def locked_transaction(
     Raises:
         AcquireTimeout, Unavailable: see `Client.acquire`.
         GuardBusy, StaleSnapshot, StaleToken, LeaseLost: retry the outermost transaction from the start.
-        LockMisused: the block would wait for another open transaction of its own caller.
+        LockMisused: the block would wait for another open transaction of its own caller, or writes to another database
+            whose transaction began earlier.
         BadRequest: an argument is invalid, or the fence table does not exist.
 
     Warns:
@@ -230,7 +228,8 @@ def _block(target: tuple[Resource, ...] | BaseLease, options: _Options) -> Itera
                 hooks.fences.add(pairs, is_first=is_first)
         detect_pooler(connection)
         leases = {lease for _, lease in pairs}
-        with bypassing_query_cache(), watching_other_databases(options.using, _make_is_locked(leases)):
+        bypass_replicas(_is_in_block)
+        with bypassing_query_cache(), refusing_other_databases(options.using, _make_is_locked(leases)):
             yield pairs[0][1] if acquired is None else acquired
         for lease in leases:
             lease.check()
@@ -238,6 +237,10 @@ def _block(target: tuple[Resource, ...] | BaseLease, options: _Options) -> Itera
 
 def _find_hooks(connection: Any) -> _ConnectionHooks | None:
     return cast("_ConnectionHooks | None", vars(connection).get("_lessor_hooks"))
+
+
+def _is_in_block(connection: Any) -> bool:
+    return (hooks := _find_hooks(connection)) is not None and hooks.depth > 0
 
 
 def _make_is_locked(leases: set[Lease]) -> Callable[[Any], bool]:

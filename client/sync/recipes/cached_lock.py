@@ -22,6 +22,7 @@ from ...sansio.extensions.lease_cache import LeaseCache, Turn
 from ...shared import task_leases
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.engine.loss_log import warn_about_collection
+from ...shared.frameworks import ticks
 from ...shared.functions import check_placeholders
 from ...shared.holds import Hold
 from ...shared.lease import was_released
@@ -164,6 +165,7 @@ class CachedLock(BaseLock):
                 lease = self._replace_lease(client, cache, start_ms, waited=waited)
             lease._raw_record.acquirer = refer_to_thread()  # an earlier block may have acquired it
             lease._raw_record.set_in_use(True)
+            lease._granted_at_tick = next(ticks)
             block.grant(lease)
             statement.entry = block
             task_leases.register(block.task_id, block, call_site)
@@ -193,8 +195,8 @@ class CachedLock(BaseLock):
             block = self._find_for_exit(statement)
             lease = block.lease
             lost, _ = lease._prepare_release("the `with` block ended")
-            if (before_release := lease._before_release) is not None:  # the next block may start now
-                before_release()
+            # The next block may start now, as after a release.
+            misuse = None if lease._django is None else lease._django.find_uncommitted_write(lease)
             lease._raw_record.acquirer = None  # nothing works under it until the next block
             block.leave(failed=error is not None)
         except BaseException as failure:  # a signal handler may have raised before the next turn was woken
@@ -203,8 +205,8 @@ class CachedLock(BaseLock):
             raise
         finally:
             statement.entry = None
-        if lost is not None and error is None:
-            raise lost
+        if (problem := lost or misuse) is not None and error is None:
+            raise problem
 
     def _find_for_exit(self, statement: WithStatement) -> _Block:
         return cast("_Block", self._holds.find_for_exit(statement, current_task_id, self._options.resources))

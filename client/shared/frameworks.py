@@ -1,0 +1,53 @@
+"""Finds the frameworks whose transactions can undo a lock's work or outlast its release.
+
+A program need not have set up an adapter, and one that has not imported a framework never loads it through this module.
+"""
+
+from __future__ import annotations
+
+import sys
+from functools import cache
+from importlib import import_module
+from itertools import count
+from typing import TYPE_CHECKING, Final, Protocol, cast
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from ..errors import LockMisused
+    from .lease import BaseLease
+
+ticks: Final = count(1)
+"""Puts the grants and the database writes of this process in order."""
+
+
+class DjangoChecks(Protocol):
+    """What the client asks of `lessor.adapters.django.checks`, which it may not import by name."""
+
+    def check_settings(self) -> None:
+        """Raise if Django has settings for lessor that nothing reads."""
+
+    def refuse_once_in_thread(self) -> None:
+        """Raise LockMisused if the calling thread is in a transaction."""
+
+    async def refuse_once_in_task(self) -> None:
+        """Raise LockMisused if the calling task's queries would run in a transaction."""
+
+    def guard_block(self, get_lease: Callable[[], BaseLease | None]) -> None:
+        """Refuse writes in the transactions that enclose a new block, until `get_lease` returns None."""
+
+    def find_uncommitted_write(self, lease: BaseLease) -> LockMisused | None:
+        """Return the error for a release that comes before the commit of a write that was made under the lease."""
+
+
+def find_django() -> DjangoChecks | None:
+    """Return the checks for Django, or None if this process has not set up its databases."""
+    if "django.db" not in sys.modules:
+        return None
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)  # another thread may be importing it
+    return _load_django() if settings is not None and settings.configured else None
+
+
+@cache
+def _load_django() -> DjangoChecks:
+    return cast("DjangoChecks", import_module("lessor.adapters.django.checks"))
