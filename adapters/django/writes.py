@@ -8,6 +8,7 @@ from collections.abc import Callable
 from functools import partial, wraps
 from typing import Any, Final
 
+import django.db.models  # noqa: F401 - the next import is circular unless this one comes first
 from django.db.backends.base.operations import BaseDatabaseOperations
 
 from ...client.shared.frameworks import ticks
@@ -30,7 +31,7 @@ class Writes:
         self.checks: dict[object, Callable[[], None]] = {}
         self._connection = connection
         self._latest: dict[str | None, int] = {}  # the tick of the last write, by the savepoint that would undo it
-        hooks = dict.fromkeys(("commit", "rollback", "close"), self._end_transaction)
+        hooks: dict[str, Callable[..., None]] = dict.fromkeys(("commit", "rollback", "close"), self._end_transaction)
         hooks |= {"savepoint_commit": self._commit_savepoint, "savepoint_rollback": self._roll_back_savepoint}
         wrappers = {name: partial(hook, getattr(connection, name)) for name, hook in hooks.items()}
         vars(connection).update(wrappers, _lessor_writes=self)

@@ -9,20 +9,19 @@ import sys
 from functools import cache
 from importlib import import_module
 from itertools import count
-from typing import TYPE_CHECKING, Final, Protocol, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from ..errors import LockMisused
-    from .lease import BaseLease
 
 ticks: Final = count(1)
 """Puts the grants and the database writes of this process in order."""
 
 
 class DjangoChecks(Protocol):
-    """What the client asks of `lessor.adapters.django.checks`, which it may not import by name."""
+    """What the client asks of `lessor.adapters.django.checks`, which is in a higher layer."""
 
     def check_settings(self) -> None:
         """Raise if Django has settings for lessor that nothing reads."""
@@ -33,10 +32,10 @@ class DjangoChecks(Protocol):
     async def refuse_once_in_task(self) -> None:
         """Raise LockMisused if the calling task's queries would run in a transaction."""
 
-    def guard_block(self, get_lease: Callable[[], BaseLease | None]) -> None:
+    def guard_block(self, get_lease: Callable[[], Any]) -> None:
         """Refuse writes in the transactions that enclose a new block, until `get_lease` returns None."""
 
-    def find_uncommitted_write(self, lease: BaseLease) -> LockMisused | None:
+    def find_uncommitted_write(self, lease: Any) -> LockMisused | None:
         """Return the error for a release that comes before the commit of a write that was made under the lease."""
 
 

@@ -97,7 +97,7 @@ class Group(Recipe):
             resources, self._ttl, 0, data=data, holder=member, auto_renew=auto_renew, on_lost=on_lost, allow_async=True
         )
         try:
-            return await self._client._acquire(options, wait=Wait(deadline_ms))
+            lease = await self._client._acquire(options, wait=Wait(deadline_ms))
         except NoSuchSemaphore:
             raise NoSuchGroup(f"{self!r} does not exist") from None
         except AcquireTimeout as error:
@@ -107,6 +107,9 @@ class Group(Recipe):
             if all(other.holder != member for other in list_members(views, self._members)):
                 raise
             raise MemberExists(f"{member!r} is already a member of {self!r}") from None
+        else:  # no calls follow, so a signal handler cannot raise and leak the lease
+            lease._django = None  # it guards only the member's name
+            return lease
 
     async def members(self, *, timeout: Duration | None = None) -> list[Member]:
         """Return the current members in the order in which they joined. A member's name is its `holder`.

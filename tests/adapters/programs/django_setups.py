@@ -3,7 +3,6 @@
 import json
 import sys
 import threading
-import warnings
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -29,7 +28,6 @@ settings.configure(
 )
 django.setup()
 call_command("migrate", verbosity=0)
-warnings.filterwarnings("error", "locked_transaction")
 
 # The databases of reads, of writes, of the block, and of the request's transaction.
 SETUPS = {
@@ -91,8 +89,8 @@ def race(kind, reads, writes, using, outer):
     try:
         for call in calls:
             call.result()
-    except RuntimeWarning:
-        return "warns"
+    except lessor.LockMisused:
+        return "refuses"
     except Error:
         return "raises"
     return "right" if query("SELECT balance FROM account") == 2 else "lost"

@@ -24,7 +24,13 @@ def request_export(store):
     return True
 
 
-@shared_task(bind=True, acks_late=True, reject_on_worker_lost=True, autoretry_for=[lessor.LessorError])
+@shared_task(
+    bind=True,
+    acks_late=True,
+    reject_on_worker_lost=True,
+    autoretry_for=[lessor.LessorError],
+    dont_autoretry_for=[lessor.BadRequest],
+)
 def export(self, store, token):
     with lessor.lock(("exporting", store)):
         lessor.default_client().release(token)
