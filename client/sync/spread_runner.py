@@ -80,10 +80,7 @@ class SpreadRunner(SpreadHost):
         return Shard(name, lease, green.Event())
 
     def _around_list_call(self) -> AbstractContextManager[None]:
-        return own_flask_sessions(self._cleanup_failures.add, self._log_unsaved)
-
-    def _log_unsaved(self, error: BaseException, shard: tuple[str, ...] = ()) -> None:
-        self._unsaved_updates.add(error, shard, ": a commit has left the changes in the caller's session unsaved")
+        return own_flask_sessions(self._cleanup_failures.add)
 
     # --- the supervisor ----------------------------------------------------------------------------------------------
 
@@ -132,9 +129,8 @@ class SpreadRunner(SpreadHost):
     def _run_shard(self, run: Run, shard: Shard) -> None:
         """The body of a handler's thread. Its transactions end before a successor can start."""
         problem, on_error = None, partial(self._cleanup_failures.add, shard=run.item.path)
-        on_unsaved = partial(self._log_unsaved, shard=run.item.path)
         try:
-            with closing_django_connections(on_error), own_flask_sessions(on_error, on_unsaved):
+            with closing_django_connections(on_error), own_flask_sessions(on_error):
                 problem = self._call_handler(run, shard)
         finally:
             self._end_handler(run, problem)

@@ -18,27 +18,23 @@ from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar, copy_context
 from copy import copy
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, TypeAlias
+
+from ...errors import LockMisused
 
 OnError: TypeAlias = Callable[[BaseException], None]
-
-UNSAVED: Final = (
-    "the session of spread's caller has changes that this commit does not save, because each handler, and the list's "
-    "function, has a session of its own; load the objects again there, for example with `db.session.get`, and commit "
-    "the caller's own changes before it calls spread"
-)
 
 _commit_check: ContextVar[Callable[[Any], None] | None] = ContextVar("lessor_commit_check", default=None)
 
 
 @contextmanager
-def own_flask_sessions(on_error: OnError, on_unsaved: OnError) -> Iterator[None]:
+def own_flask_sessions(on_error: OnError) -> Iterator[None]:
     """Give the block its own Flask-SQLAlchemy sessions, if the current application has any, and then remove them.
 
-    `on_unsaved` is called whenever one of them commits while a session of the caller has modified objects.
+    Their commits raise LockMisused while a session of the caller has modified objects.
     """
     pid, cleanups = os.getpid(), ExitStack()
-    _attempt(partial(_watch_commits, cleanups, on_unsaved), on_error)
+    _attempt(partial(_watch_commits, cleanups), on_error)
     _attempt(partial(_separate_sessions, cleanups, on_error), on_error)
     try:
         yield
@@ -88,14 +84,14 @@ def _separate_sessions(cleanups: ExitStack, on_error: OnError) -> None:
         cleanups.callback(variable.set, own)  # this runs first, in case the block has left another context pushed
 
 
-def _watch_commits(cleanups: ExitStack, on_unsaved: OnError) -> None:
+def _watch_commits(cleanups: ExitStack) -> None:
     """Have the sessions that are created in this context check the caller's sessions whenever they commit."""
     registries = [each for each in map(_get_registry, _find_extensions()) if each is not None and each.has()]
     for registry in registries:
         if not isinstance(registry.createfunc, _WatchingFactory):
             registry.createfunc = _WatchingFactory(registry.createfunc)
     if callers := [registry() for registry in registries]:
-        cleanups.callback(_commit_check.reset, _commit_check.set(partial(_check_commit, callers, on_unsaved)))
+        cleanups.callback(_commit_check.reset, _commit_check.set(partial(_check_commit, callers)))
 
 
 class _WatchingFactory:
@@ -116,10 +112,13 @@ class _WatchingFactory:
         return session
 
 
-def _check_commit(callers: list[Any], on_unsaved: OnError, _session: object) -> None:
-    with suppress(Exception):  # a log filter that raises must not fail the commit
-        if any(map(_has_modified_objects, callers)):
-            on_unsaved(RuntimeError(UNSAVED))
+def _check_commit(callers: list[Any], _session: object) -> None:
+    if any(map(_has_modified_objects, callers)):
+        raise LockMisused(
+            "the session of spread's caller has changes that this commit would not save, because each handler, and the "
+            "list's function, has a session of its own; load the objects again there, for example with "
+            "`db.session.get`, and commit the caller's own changes before it calls spread"
+        )
 
 
 def _has_modified_objects(session: Any) -> bool:
@@ -127,6 +126,8 @@ def _has_modified_objects(session: Any) -> bool:
 
     Unlike `Session.dirty`, this does not iterate over the objects, which other handlers may be changing.
     """
+    if not isinstance(session, sys.modules["sqlalchemy.orm"].Session):  # a test's stand-in
+        return False
     return bool(session.identity_map.check_modified() or getattr(session.get_transaction(), "_dirty", None))
 
 

@@ -1,7 +1,5 @@
 """Handlers and list functions get database sessions of their own, and leave no connection open."""
 
-import logging
-import re
 import subprocess
 import sys
 import threading
@@ -12,6 +10,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+
+import lessor
 
 from ....support.waiting import until
 
@@ -184,17 +184,14 @@ def load_entries(site, count):
     return site.Entry.query.all()
 
 
-def list_unsaved(caplog):
-    return [record for record in caplog.records if "unsaved changes" in record.getMessage()]
-
-
-def test_commits_that_miss_the_callers_objects_are_logged_once_and_then_counted(client, site, caplog):
+def test_commits_that_would_miss_the_callers_objects_raise(client, site):
     handlers, commits, statements = 4, 50, []
 
     def change(number):
         for entry in entries[number::handlers]:
             entry.position += 1  # the caller's set of modified objects grows while the other handlers check it
-            site.db.session.commit()
+            with pytest.raises(lessor.LockMisused, match="load the objects again"):
+                site.db.session.commit()
 
     with site.app.app_context():
         entries = load_entries(site, handlers * commits)
@@ -206,14 +203,13 @@ def test_commits_that_miss_the_callers_objects_are_logged_once_and_then_counted(
         finally:
             sys.setswitchinterval(interval)
         assert (results, statements, len(site.db.session.dirty)) == ([None] * handlers, [], len(entries))
-    (first,) = [record for record in list_unsaved(caplog) if record.exc_info]
-    assert (first.levelname, "session" in first.message, "load" in str(first.exc_info[1])) == ("ERROR", True, True)
-    assert sum(map(int, re.findall(r"unsaved changes failed (\d+) more", caplog.text))) == len(entries) - 1
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("place", ["after remove", "own context", "list", "after an autoflush"])
-def test_a_missed_object_is_logged_from_every_new_session(client, site, caplog, place):
+def test_a_missed_object_fails_the_commit_of_every_new_session(client, site, place):
+    refused = []
+
     def change():
         site.db.session()
         site.db.session.remove()
@@ -221,17 +217,21 @@ def test_a_missed_object_is_logged_from_every_new_session(client, site, caplog, 
             entry.position += 1
             if place == "after an autoflush":
                 sqlalchemy.orm.object_session(entry).query(site.Entry).count()  # as a lazy load does
-            site.db.session.commit()
+            site.db.session.add(site.Archived(id=1))
+            try:
+                site.db.session.commit()
+            except lessor.LockMisused:
+                refused.append(place)
         return [0]
 
     with site.app.app_context():
         (entry,) = load_entries(site, 1)
         spread(client, *((change, list) if place == "list" else ([0], change)))
-    assert len(list_unsaved(caplog)) == 1
+        assert (set(refused), site.Archived.query.count()) == ({place}, 0)
 
 
 @pytest.mark.slow
-def test_commits_that_miss_nothing_are_not_logged(client, site, caplog):
+def test_commits_that_miss_nothing_succeed(client, site):
     def change():
         site.db.session(autoflush=False)  # this raises if the handler's session has been created for it
         site.db.session.remove()
@@ -244,20 +244,6 @@ def test_commits_that_miss_nothing_are_not_logged(client, site, caplog):
         entry.position = 5
         with site.app.app_context():  # outside a handler
             site.db.session.commit()
-    assert list_unsaved(caplog) == []
-
-
-@pytest.mark.slow
-def test_a_log_filter_that_raises_does_not_fail_the_commit(client, site, monkeypatch):
-    monkeypatch.setattr(logging.getLogger("lessor.client.spread"), "filters", [lambda it: it.levelno < 40 or 1 / 0])
-
-    def change():
-        entry.position += 1
-        site.db.session.commit()
-
-    with site.app.app_context():
-        (entry,) = load_entries(site, 1)
-        assert spread(client, [0], change) == [None]
 
 
 @pytest.mark.slow
