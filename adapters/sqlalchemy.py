@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import warnings
 import weakref
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack, nullcontext, suppress
@@ -71,7 +69,6 @@ L = TypeVar("L", bound=Lease | AsyncLease)
 _SETUP: Final = "add lessor.adapters.sqlalchemy.fence_table(metadata) to your schema, and create or migrate it"
 _IS_VERSION_2_0: Final = __version__.startswith("2.0.")
 _WRAPPED: Final = ("_commit_impl", "_rollback_impl")
-_WRITE: Final = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE)\b", re.IGNORECASE)
 
 _guards: Final[weakref.WeakKeyDictionary[Dialect, dict[str, PathGuard]]] = weakref.WeakKeyDictionary()
 """For each engine, by table. A guard remembers what kind of server it has."""
@@ -176,6 +173,10 @@ def lock_transaction(
     call raises LockMisused. Fix the setup instead of retrying: that greenlet's cleanup can still end the first one's
     transaction.
 
+    If the session uses several engines, the lock lasts until all of their transactions have ended, but only the one of
+    `bind` is fenced. Above READ COMMITTED, writing through an unfenced connection that the session opened before the
+    lock raises LockMisused, except on SQLite and in raw SQL.
+
     On PostgreSQL above READ COMMITTED, the lease is confirmed with the service when it is taken and at the commit. A
     parent's snapshot can lack a child's commit there, unless the child's name was used before and the level is
     REPEATABLE READ. PostgreSQL still rejects an update of the same row, but at that level not a total written to
@@ -198,7 +199,7 @@ def lock_transaction(
         name: a name, a path, a list of `lessor.write(...)`, or a lease. All writers of the data must use the same name.
         ttl: see `Client.acquire`.
         timeout: how long to wait for the lock. None waits forever.
-        bind: the engine whose transaction to protect, if the session uses several. Call this once for each.
+        bind: the engine whose transaction to fence, if the session uses several. Call this once for each.
 
     Raises:
         AcquireTimeout, Unavailable: see `Client.acquire`.
@@ -206,9 +207,6 @@ def lock_transaction(
         LockMisused: the call would wait for a name that its own caller has locked, or for its own session.
         NoTransaction: the connection is in autocommit mode.
         BadRequest: an argument is invalid, or the fence table does not exist.
-
-    Warns:
-        RuntimeWarning: later, if the session writes through an engine whose transaction is not protected.
     """
     if isinstance(session, str | tuple | list | Resource | BaseLease):
         raise BadRequest("the session or connection comes first, as in lock_transaction(session, name)")
@@ -400,29 +398,32 @@ def _protect(
         for fences in transaction.fences:
             fences.add(pairs, is_first=is_first and fences is transaction.fences[0])
         detect_pooler(connection)
+        is_new_lock = acquired is not None or not transaction.users
         transaction.users.append((leases, key))
         if acquired is not None:
             transaction.holders.append(_Holder(acquired, caller))
     for each in _sessions_of(session):
+        transaction.cover(each, is_new_lock=is_new_lock)
         each.flush()
         each.expire_all()  # these objects were read without the lock
-        _listen_to_statements(transaction.listeners, each, _warn_if_unprotected)
     return pairs[0][1] if acquired is None else acquired
 
 
-def _warn_if_unprotected(
-    connection: Connection, _cursor: object, statement: str, _parameters: object, context: Any, _many: object
+def _refuse_stale_write(
+    connection: Connection, _cursor: object, _statement: str, _parameters: object, context: Any, _many: object
 ) -> None:
-    """Warn about a write that may commit after the release, as a session commits its connections in any order."""
-    is_write = _WRITE.match(statement) or (context and (context.isinsert or context.isupdate or context.isdelete))
+    """Refuse a write on a connection that is older than the lock, if it may not see the previous holder's commit."""
+    is_write = context and (context.isinsert or context.isupdate or context.isdelete)
     if not is_write or _is_locked(connection) or _autocommits(connection):
         return
-    warnings.warn(
-        f"this session writes to the database {connection.engine.url.database!r}, which its lock does not protect, so "
-        "updates can be lost; also call lock_transaction(session, name, bind=engine) with that database's engine",
-        RuntimeWarning,
-        stacklevel=1,  # the write usually comes from a flush, far from the code that made the change
-    )
+    if connection.dialect.name == "sqlite":  # it rejects a write from an old snapshot by itself
+        return
+    if (level := connection.get_isolation_level()) in ("REPEATABLE READ", "SERIALIZABLE"):
+        raise LockMisused(
+            f"this session began its transaction in the database {connection.engine.url.database!r} before it took its "
+            f"lock, so at {level} this write could undo the previous holder's; call lock_transaction before the "
+            "session's first query, or call it again with bind=engine for that database's engine"
+        )
 
 
 def _autocommits(connection: Connection) -> bool:
@@ -471,6 +472,7 @@ class _LockedTransaction(Generic[L]):
         ]
         self.users: list[tuple[TransactionLeases[L], object]] = []
         self._joined: weakref.WeakKeyDictionary[SessionTransaction, set[L]] = weakref.WeakKeyDictionary()
+        self._sessions: weakref.WeakSet[Session] = weakref.WeakSet()
         self.listeners = ExitStack()
         self.is_ending = False
         for name in ("commit", "rollback"):
@@ -489,6 +491,37 @@ class _LockedTransaction(Generic[L]):
                 fences.forget_confirmations()
             _listen(self.listeners, session, "before_commit", self._confirm_part)
         self._joined.setdefault(part, set()).update(leases)
+
+    def cover(self, session: Session, *, is_new_lock: bool) -> None:
+        """Extend the lock to the session's other connections, which it commits in any order."""
+        if session not in self._sessions:
+            self._sessions.add(session)
+            _listen(self.listeners, session, "after_begin", lambda _session, _part, other: self._watch(other))
+        for other in set(connections_of(session)) - {self._connection}:
+            self._watch(other)
+            if is_new_lock:
+                _listen(self.listeners, other, "before_cursor_execute", _refuse_stale_write)
+
+    def _watch(self, other: Connection) -> None:
+        if other is not self._connection:
+            _listen(self.listeners, other, "commit", self._check_before_other_commit)
+
+    def _check_before_other_commit(self, other: Connection) -> None:
+        """Keep a session from committing one database if this one is about to fail for its lease."""
+        if _is_locked(other):
+            return
+        try:
+            for session in list(self._sessions):
+                if not {self._connection, other}.issubset(connections_of(session)):
+                    continue
+                if self.has_joined(session):  # the leases of earlier parts do not concern it
+                    _check_own_leases(self._joined[cast(SessionTransaction, session.get_transaction())])
+                else:
+                    self._check()
+        except BaseException:
+            with suppress(Exception):  # as in `commit`
+                other._rollback_impl()  # noqa: SLF001
+            raise
 
     def has_joined(self, session: Session) -> bool:
         return session.get_transaction() in self._joined
@@ -529,11 +562,36 @@ class _LockedTransaction(Generic[L]):
     def _finish(self) -> None:
         for name in ("_lessor_transaction", *_WRAPPED):
             vars(self._connection).pop(name, None)
-        self.holders.clear()
         self._opened.close()
         self.listeners.close()
+        self._release_after_sessions()
+
+    def _release_after_sessions(self) -> None:
+        while self._sessions:
+            connections = set(connections_of(session := self._sessions.pop()))
+            if self._connection in connections and len(connections) > 1:
+                _call_at_end(session, self._release_after_sessions)
+                return
+        self.holders.clear()
         _end(self.users, self._release)
         self._finalizer.detach()
+
+
+def _call_at_end(session: Session, callback: Callable[[], None]) -> None:
+    """Call back when all of the session's connections have committed or rolled back."""
+    if "_lessor_at_end" not in vars(session):  # a listener cannot remove itself, so these stay with the session
+        event.listen(session, "after_commit", _on_end, insert=True)  # the program's listeners may need the lock
+        event.listen(session, "after_rollback", _on_end, insert=True)
+        event.listen(session, "after_transaction_end", _on_end, insert=True)  # `close` causes only this event
+    vars(session).setdefault("_lessor_at_end", []).append(callback)
+
+
+def _on_end(session: Session, ended: SessionTransaction | None = None) -> None:
+    if session.in_nested_transaction() or (ended is not None and ended.parent is not None):
+        return
+    with ExitStack() as callbacks:  # one that is interrupted must not keep the others' locks
+        while pending := vars(session)["_lessor_at_end"]:
+            callbacks.callback(pending.pop())
 
 
 def _check_own_leases(leases: set[L]) -> None:

@@ -13,7 +13,7 @@ from lessor.adapters.sqlalchemy import lock_transaction, prune
 from lessor.fencing import NoTransaction, SqlGuard, StaleSnapshot, StaleToken
 
 from ..support import databases
-from ..support.tiers import database_tier, mostly_slow
+from ..support.tiers import database_tier
 from ..support.waiting import until
 from .stacks import Account, Base, make_engine
 
@@ -226,22 +226,6 @@ def test_prune_keeps_the_newest_rows(database, engine):
     with engine.connect() as connection:
         assert prune(connection, keep=1) == 2
     assert len(database.run("SELECT * FROM lessor_fencing WHERE name <> '' AND token > 0")) == 1
-
-
-@pytest.mark.parametrize("reads_first", mostly_slow([False, True]))
-@pytest.mark.parametrize("other_is", mostly_slow(["unprotected", "locked", "in autocommit mode"]))
-def test_a_write_that_may_commit_after_the_release_warns(request, engine, recwarn, other_is, reads_first):
-    other = make_engine(create("sqlite", request), "pysqlite", "AUTOCOMMIT" if "autocommit" in other_is else None)
-    with orm.Session(engine, binds={Account: other}) as session:
-        if reads_first:
-            session.get(Account, 1)
-        lock_transaction(session, "x")
-        if other_is == "locked":
-            lock_transaction(session, "x", bind=other)
-        for balance in (1, 2):  # the second transaction has no lock
-            session.get(Account, 1).balance = balance
-            session.commit()
-            assert ["bind=engine" in str(each.message) for each in recwarn] == [True] * (other_is == "unprotected")
 
 
 @pytest.mark.slow

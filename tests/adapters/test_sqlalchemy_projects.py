@@ -119,14 +119,14 @@ def test_it_is_right_where_the_databases_own_locks_are(database, stack, setup):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("setup", ["binds", "get_bind"])
-def test_it_warns_where_only_a_row_lock_follows_the_model(database, stack, setup):
+def test_it_is_right_where_the_model_has_another_engine(database, stack, setup):
     sessions = make_sessions(setup, database, stack)
 
     def as_advised(session):
         lock_transaction(session, "x", ttl=600, bind=session.get_bind(Account))
 
     locks = (LOCKS["with_for_update"], LOCKS["lessor"], as_advised)
-    assert [deposit_concurrently(database, sessions, lock) for lock in locks] == ["right", "RuntimeWarning", "right"]
+    assert [deposit_concurrently(database, sessions, lock) for lock in locks] == ["right"] * 3
 
 
 def before_acquiring(monkeypatch, callback):
