@@ -39,6 +39,7 @@ from ..client.runtime.process import finalize
 from ..client.runtime.with_statement import Caller
 from ..client.shared import task_leases
 from ..client.shared.lease import BaseLease, was_released
+from ..client.shared.once import report_transaction
 from ..client.sync import default_client
 from ..client.sync.lease import Lease
 from ..client.sync.task_id import current_task_id as current_thread_id
@@ -55,6 +56,7 @@ from ..platforms.native import is_threading_patched
 from .borrowed_leases import advising_to_borrow, ever_borrowed
 from .fences import Fences, make_guard
 from .self_waits import OpenTransaction
+from .sqlalchemy_once import WorkTransaction
 from .sqlalchemy_pooler import detect_pooler, reserve_server
 from .sqlalchemy_tables import declared_schemas, find_tables
 from .transactions import TransactionLeases, exclusive_resources
@@ -402,7 +404,11 @@ def _protect(
         transaction.users.append((leases, key))
         if acquired is not None:
             transaction.holders.append(_Holder(acquired, caller))
-    for each in _sessions_of(session):
+    sessions = _sessions_of(session)
+    owners: list[Session | Connection] = [*sessions] or [connection]
+    for owner in owners:
+        report_transaction(partial(WorkTransaction, owner, transaction, is_async=connection.dialect.is_async))
+    for each in sessions:
         transaction.cover(each, is_new_lock=is_new_lock)
         each.flush()
         each.expire_all()  # these objects were read without the lock
@@ -474,7 +480,7 @@ class _LockedTransaction(Generic[L]):
         self._joined: weakref.WeakKeyDictionary[SessionTransaction, set[L]] = weakref.WeakKeyDictionary()
         self._sessions: weakref.WeakSet[Session] = weakref.WeakSet()
         self.listeners = ExitStack()
-        self.is_ending = False
+        self.is_ending = self.is_released = self.is_abandoned = False
         for name in ("commit", "rollback"):
             _listen(self.listeners, connection, name, _check_wrapped)
         self._finalizer = finalize(self, partial(_end, self.users, _release_in_background))  # for an abandoned session
@@ -548,6 +554,11 @@ class _LockedTransaction(Generic[L]):
     def _check(self) -> None:
         if not getattr(self._connection.connection.driver_connection, "in_transaction", True):
             return  # releasing a savepoint has committed, as it does if sqlite3 had not issued BEGIN before it
+        if self.is_abandoned:
+            raise LockMisused(
+                "this transaction was rolled back, because a function under once locked it and left it open, and so is "
+                "not marked as done; begin and commit the transaction inside that function"
+            )
         _check_own_leases(self.fences[0].leases)
         for fences in self.fences:
             fences.verify()
@@ -572,6 +583,7 @@ class _LockedTransaction(Generic[L]):
             if self._connection in connections and len(connections) > 1:
                 _call_at_end(session, self._release_after_sessions)
                 return
+        self.is_released = True
         self.holders.clear()
         _end(self.users, self._release)
         self._finalizer.detach()

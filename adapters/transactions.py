@@ -3,7 +3,6 @@
 import weakref
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
 from typing import Any, Generic, TypeVar
 
 from ..client.aio.lease import Lease as AsyncLease
@@ -12,7 +11,6 @@ from ..client.resources import ResourceSpec, format_resources, to_resources
 from ..client.runtime.green import spawned_greenlet
 from ..client.shared import task_leases
 from ..client.shared.lease import BaseLease, was_released
-from ..client.shared.once import report_transaction
 from ..client.sync.lease import Lease
 from ..core.text import format_name
 from ..core.wire.resources import WRITE, Resource, covers
@@ -131,7 +129,6 @@ class TransactionLeases(Generic[L]):
                 if lease not in self._users:
                     self._borrowed.add(lease)
                 self._users.setdefault(lease, set()).add(transaction)
-            report_transaction(partial(self._is_open, transaction))
         except BaseException:
             if acquired is not None:
                 self._users.pop(acquired, None)
@@ -161,7 +158,7 @@ class TransactionLeases(Generic[L]):
                 del self._users[lease]
                 lease._release_in_background()  # noqa: SLF001 - in case of an interruption
 
-    def _is_open(self, transaction: Hashable) -> bool:
+    def is_open(self, transaction: Hashable) -> bool:
         return any(transaction in users for users in list(self._users.values()))
 
     def _list_shareable(self) -> list[L]:
