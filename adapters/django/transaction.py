@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from types import TracebackType
 from typing import Any, NamedTuple, TypeVar, cast
 
+from asgiref.sync import sync_to_async
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
@@ -22,6 +23,7 @@ from ...client.resources import ResourceSpec
 from ...client.shared.acquire_options import NO_NAME, parse_acquire_options
 from ...client.shared.functions import ensure_finished, is_coroutine_function, prepare_decorator
 from ...client.shared.lease import BaseLease
+from ...client.shared.once import report_transaction
 from ...client.sync import default_client
 from ...client.sync.lease import Lease
 from ...client.sync.task_id import current_task_id
@@ -227,6 +229,7 @@ def _block(target: tuple[Resource, ...] | BaseLease, options: _Options) -> Itera
                     with translate_contention(pairs[0][1].name):  # BEGIN IMMEDIATE waits for the write lock
                         stack.enter_context(hooks.atomic(options))
                 hooks.fences.add(pairs, is_first=is_first)
+        report_transaction(functools.partial(_WorkTransaction, connection, hooks))
         detect_pooler(connection)
         leases = {lease for _, lease in pairs}
         bypass_replicas(_is_in_block)
@@ -253,6 +256,28 @@ def _make_is_locked(leases: set[Lease]) -> Callable[[Any], bool]:
         return hooks is not None and (hooks.depth > depths.get(hooks, 0) or hooks.is_fenced_by(leases))
 
     return is_locked
+
+
+class _WorkTransaction:
+    """Lets `once` undo a transaction that its work has begun by hand, locked, and left open."""
+
+    def __init__(self, connection: Any, hooks: _ConnectionHooks) -> None:
+        self._connection, self._hooks = connection, hooks
+
+    def is_open(self) -> bool:
+        return self._hooks.leases.is_open(id(self._connection))
+
+    def is_left_open(self) -> bool:
+        return self.is_open() and not self._hooks.depth
+
+    def roll_back(self) -> None:
+        if self._connection.in_atomic_block:
+            self._connection.set_rollback(True)
+        else:
+            self._connection.rollback()
+
+    async def roll_back_async(self) -> None:
+        await sync_to_async(self.roll_back)()
 
 
 class _ConnectionHooks:

@@ -50,3 +50,31 @@ def find_django() -> DjangoChecks | None:
 @cache
 def _load_django() -> DjangoChecks:
     return cast("DjangoChecks", import_module("lessor.adapters.django.checks"))
+
+
+def is_session_in_begin(value: Any) -> bool:
+    """Return whether a value is a SQLAlchemy session, or a proxy for one, inside `begin()` or `begin_nested()`.
+
+    A transaction that a query has begun does not count, because whoever gets the session may commit it.
+    """
+    if "sqlalchemy.orm" not in sys.modules:
+        return False
+    if _is_instance(value, "sqlalchemy.orm", "scoped_session") or _is_instance(
+        value, "sqlalchemy.ext.asyncio", "async_scoped_session"
+    ):
+        try:
+            value = value.registry() if value.registry.has() else None
+        except RuntimeError:  # its scope, such as Flask's application context, has not begun
+            return False
+    if _is_instance(value, "sqlalchemy.ext.asyncio", "AsyncSession"):
+        value = value.sync_session
+    if not _is_instance(value, "sqlalchemy.orm", "Session") or not hasattr(value, "get_transaction"):
+        return False
+    transaction = value.get_nested_transaction() or value.get_transaction()
+    origin = getattr(transaction, "origin", None)  # SQLAlchemy 1 does not say
+    return origin is not None and origin.name != "AUTOBEGIN" and bool(transaction.is_active)
+
+
+def _is_instance(value: object, module: str, name: str) -> bool:
+    """Unlike `isinstance`, this does not evaluate a lazy object, such as Django's `request.user`."""
+    return issubclass(type(value), getattr(sys.modules.get(module), name, ()))
