@@ -53,7 +53,22 @@ def only_test_case_is_open(connection: Any) -> bool:
 
 def list_connections() -> list[Any]:
     """Return the connections that this thread has used. Before Django 4.1, this creates the others too."""
+    if "settings" not in vars(connections):  # it has none, and asking would freeze settings that may yet change
+        return []
     return list(connections.all() if _IS_OLD_DJANGO else connections.all(initialized_only=True))
+
+
+def list_open_connections() -> list[Any]:
+    """Return the connections that `can_roll_back`."""
+    manual = [connections[alias] for alias in connections if not connections.settings[alias].get("AUTOCOMMIT", True)]
+    return list(filter(can_roll_back, dict.fromkeys((*list_connections(), *manual))))
+
+
+def can_roll_back(connection: Any) -> bool:
+    """Return whether a write that is sent now would not commit at once."""
+    if connection.connection is None:  # the first query would connect
+        return not connection.settings_dict["AUTOCOMMIT"]
+    return in_transaction(connection)
 
 
 def in_atomic_block(connection: Any) -> bool:

@@ -37,7 +37,7 @@ class _Blocks:
         if leases := self.mark_refused():
             raise _make_error(
                 f"this write to the database {self._alias!r} would commit after the release of the lock "
-                f"{format_name(leases[-1].path)}, because the transaction began first (is ATOMIC_REQUESTS set?)"
+                f"{format_name(leases[-1].path)}, because the transaction began first"
             )
         self._blocks.clear()
 
@@ -61,8 +61,8 @@ def find_uncommitted_write(lease: BaseLease) -> LockMisused | None:
         writes = find_writes(connection)
         if writes and writes.has_any_after(lease._granted_at_tick) and _is_exclusive(lease) and lease.held:  # noqa: SLF001
             return _make_error(
-                f"the lock {format_name(lease.path)} has been released before the commit of a write to the database "
-                f"{connection.alias!r} (is ATOMIC_REQUESTS set?)"
+                f"the lock {format_name(lease.path)} does not last until the commit of a write to the database "
+                f"{connection.alias!r}"
             )
     return None
 
@@ -83,7 +83,8 @@ def _is_exclusive(lease: BaseLease) -> bool:
 
 def _make_error(problem: str) -> LockMisused:
     return LockMisused(
-        f"{problem}, so an update could be lost; use lessor.adapters.django.locked_transaction instead, or take the "
-        "lock before the transaction begins and release it after the commit, or pass the whole locked function to "
-        "transaction.on_commit, never only its write"
+        f"{problem}, so an update could be lost; replace that lock with lessor.adapters.django.locked_transaction, or "
+        "take it before the transaction begins and release it after the commit (with ATOMIC_REQUESTS, decorate the "
+        "view with transaction.non_atomic_requests), or pass the whole locked function to transaction.on_commit, never "
+        "only its write"
     )

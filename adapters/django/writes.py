@@ -12,7 +12,7 @@ import django.db.models  # noqa: F401 - the next import is circular unless this 
 from django.db.backends.base.operations import BaseDatabaseOperations
 
 from ...client.shared.frameworks import ticks
-from .internals import in_transaction
+from .internals import can_roll_back, in_transaction
 
 _WRITERS: Final = frozenset(["SQLInsertCompiler", "SQLUpdateCompiler", "SQLDeleteCompiler"])
 
@@ -85,7 +85,7 @@ def _wrap_compiler_lookup() -> None:
 
     @wraps(original)
     def compiler(self: Any, compiler_name: str) -> Any:
-        if compiler_name in _WRITERS and in_transaction(self.connection):
+        if compiler_name in _WRITERS and can_roll_back(self.connection):
             watch_writes(self.connection).add()
         return original(self, compiler_name)
 

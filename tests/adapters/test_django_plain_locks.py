@@ -2,6 +2,8 @@
 
 import gc
 import re
+import subprocess
+import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
@@ -336,6 +338,26 @@ def test_a_refused_job_withdraws_its_marks(database, alias, schedule, uses_once)
     assert ([job(), job()], database.balance()) == ([None, lessor.SKIPPED], 1)
 
 
+def test_a_job_that_is_refused_with_autocommit_off_withdraws_its_marks(database, alias):
+    job = lessor.singleton("job", min_hold="1h")(lambda: add(alias))
+    transaction.set_autocommit(False, alias)
+    with refused():
+        job()
+    transaction.rollback(alias)
+    transaction.set_autocommit(True, alias)
+    assert (job(), database.balance()) == (None, 1)
+
+
+def test_a_lease_is_not_shared_before_its_write_commits(alias, observer):
+    lease = observer.acquire("x")
+    with transaction.atomic(alias):
+        add(alias)
+        with refused():
+            lease.share()
+        assert lessor.default_client().try_acquire(lessor.read("x")) is None
+    lease.share()
+
+
 def test_a_job_that_misuses_a_lock_in_its_own_transaction_has_had_its_run(alias):
     job = lessor.singleton("job", min_hold="1h")(transaction.atomic(alias)(lessor.lock("x")(lambda: add(alias))))
     with refused():
@@ -360,6 +382,31 @@ def test_a_unique_task_is_refused_in_the_transaction_of_its_base_class(database,
         with refused():
             build_tracer("add", task, app=app, eager=True, propagate=True)("1", (alias,), {}, {"id": "1"})
     assert database.balance() == 0
+
+
+@pytest.mark.slow
+def test_a_tooz_block_refuses_a_write_that_would_commit_after_it(database, alias, node):
+    coordination = pytest.importorskip("tooz.coordination")
+    url = f"{node.endpoints.replace('tcp', 'lessor')}/django"
+    coordinator = coordination.get_coordinator(url, b"a")
+    coordinator.start()
+    with transaction.atomic(alias), refused(), coordinator.get_lock(b"x"):
+        add(alias)
+    coordinator.stop()
+    assert database.balance() == 0
+
+
+@pytest.mark.slow
+def test_once_does_not_wait_for_djangos_thread_if_there_is_no_database(namespace_url):
+    program = """
+import asyncio, sys, threading, django.db, lessor.aio
+django.conf.settings.configure()
+lessor.configure(sys.argv[1])
+@lessor.aio.once("event", keep=60, shield=False)
+async def work(): return [each.name for each in threading.enumerate() if each.name.startswith("ThreadPoolExecutor")]
+print(asyncio.run(work()))
+"""
+    assert subprocess.check_output([sys.executable, "-c", program, namespace_url], text=True) == "[]\n"
 
 
 def test_no_task_of_the_manual_retries_a_misuse():

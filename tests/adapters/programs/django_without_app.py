@@ -19,7 +19,9 @@ from django.test import TestCase, override_settings  # noqa: E402
 
 with lessor.lock("x"):
     assert not settings.configured
-settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
+settings.configure()
+with lessor.lock("x"):  # which must not freeze the settings
+    settings.DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
 django.setup()
 
 
