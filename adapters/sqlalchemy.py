@@ -279,7 +279,10 @@ def _listen(listeners: ExitStack, target: object, name: str, callback: Callable[
     """Listen to an event until `listeners` is closed."""
     if _IS_VERSION_2_0 and isinstance(target, Connection):
         # Some 2.0 releases reject listeners on the connections of an engine that came from `execution_options`.
-        stand_in = SimpleNamespace(dispatch=cast(Any, target.dispatch).local)
+        dispatch: Any = target.dispatch
+        stand_in = SimpleNamespace(dispatch=dispatch.local)
+        # The connection caches its collection of listeners, so the stand-in must add to that very one.
+        setattr(dispatch.local, name, getattr(dispatch, name).for_modify(dispatch).local)
         vars(target)["_has_events"] = True
         target = vars(target).setdefault("_lessor_events", stand_in)
     if not event.contains(target, name, callback):

@@ -1,14 +1,14 @@
 """A session whose model has another engine than the one that `lock_transaction` fences."""
 
 import gc
-from contextlib import closing
+from contextlib import ExitStack, closing
 from types import SimpleNamespace
 
 import pytest
-from sqlalchemy import event, orm
+from sqlalchemy import event, orm, text
 
 import lessor
-from lessor.adapters.sqlalchemy import lock_transaction
+from lessor.adapters.sqlalchemy import _listen, lock_transaction
 
 from ..support import databases
 from ..support.waiting import until
@@ -108,7 +108,27 @@ def test_a_listener_after_the_commit_finds_the_lock_released(shop):
     assert held == [False]
 
 
-def test_a_write_from_a_snapshot_that_is_older_than_the_lock_is_refused(site, shop):
+def test_listeners_work_on_a_connection_that_has_already_fired_events(shop):
+    calls = []
+
+    def listen(session):
+        connection = session.connection({"bind": shop.bank})
+        event.listen(connection, "before_execute", lambda *_: calls.append("program"))
+        connection.execute(text("SELECT 1"))
+        with ExitStack() as listeners:
+            for name in ("before_execute", "before_cursor_execute"):
+                _listen(listeners, connection, name, lambda *_: calls.append("lessor"))
+            connection.execute(text("SELECT 1"))
+        connection.execute(text("SELECT 1"))
+
+    shop.transaction._run(listen)
+    assert calls == ["program", "program", "lessor", "lessor", "program"]
+
+
+@pytest.mark.parametrize("has_listener", [False, True])
+def test_a_write_from_a_snapshot_that_is_older_than_the_lock_is_refused(site, shop, has_listener):
+    if has_listener:
+        event.listen(shop.bank, "after_cursor_execute", lambda *_: None)
     shop.transaction.read()
     site.database.run("UPDATE account SET balance = 10")
     shop.transaction.lock(NAME, ttl=600)
