@@ -201,7 +201,8 @@ def lock_transaction(
         name: a name, a path, a list of `lessor.write(...)`, or a lease. All writers of the data must use the same name.
         ttl: see `Client.acquire`.
         timeout: how long to wait for the lock. None waits forever.
-        bind: the engine whose transaction to fence, if the session uses several. Call this once for each.
+        bind: the engine whose transaction to fence, if the session uses several. Call this once for each. All
+            writers of the data must fence the same engines.
 
     Raises:
         AcquireTimeout, Unavailable: see `Client.acquire`.
@@ -431,7 +432,7 @@ def _refuse_stale_write(
         raise LockMisused(
             f"this session began its transaction in the database {connection.engine.url.database!r} before it took its "
             f"lock, so at {level} this write could undo the previous holder's; call lock_transaction before the "
-            "session's first query, or call it again with bind=engine for that database's engine"
+            "session's first query"
         )
 
 
