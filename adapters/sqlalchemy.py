@@ -414,7 +414,6 @@ def _protect(
         report_transaction(partial(WorkTransaction, owner, transaction, is_async=connection.dialect.is_async))
     for each in sessions:
         transaction.cover(each, is_new_lock=is_new_lock)
-        each.flush()
         each.expire_all()  # these objects were read without the lock
     return pairs[0][1] if acquired is None else acquired
 
@@ -503,13 +502,16 @@ class _LockedTransaction(Generic[L]):
         self._joined.setdefault(part, set()).update(leases)
 
     def cover(self, session: Session, *, is_new_lock: bool) -> None:
-        """Extend the lock to the session's other connections, which it commits in any order."""
+        """Flush the session, and extend the lock to its other connections, which it commits in any order."""
         if session not in self._sessions:
             self._sessions.add(session)
             _listen(self.listeners, session, "after_begin", lambda _session, _part, other: self._watch(other))
-        for other in set(connections_of(session)) - {self._connection}:
+        older = set(connections_of(session)) - {self._connection}
+        for other in older:
             self._watch(other)
-            if is_new_lock:
+        session.flush()  # these changes were made before this lock, so its refusal does not concern them
+        if is_new_lock:
+            for other in older:
                 _listen(self.listeners, other, "before_cursor_execute", _refuse_stale_write)
 
     def _watch(self, other: Connection) -> None:

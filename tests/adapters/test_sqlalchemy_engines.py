@@ -162,3 +162,19 @@ def test_a_session_that_is_abandoned_between_two_commits_releases_its_lock(reque
     assert lease.held
     del session
     until(lambda: gc.collect() >= 0 and not observer.leases(), "it is released")
+
+
+@pytest.mark.parametrize("how", ["after an earlier lock", "before both are fenced", "on a new connection"])
+def test_changes_that_are_pending_at_the_lock_are_not_refused(site, shop, how):
+    if how == "after an earlier lock":
+        shop.transaction.lock("earlier", ttl=600)
+    if how != "on a new connection":
+        shop.transaction._run(lambda session: session.connection({"bind": shop.bank}))
+    shop.session.add(Account(id=50, balance=0))
+    shop.transaction.lock(NAME, ttl=600)
+    if how == "before both are fenced":
+        shop.transaction.lock(NAME, bind=shop.bind)
+    if how != "after an earlier lock":
+        shop.transaction.write(shop.transaction.read() + 10)
+    shop.transaction.commit()
+    assert len(site.database.run("SELECT id FROM account WHERE id = 50")) == 1
