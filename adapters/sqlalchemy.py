@@ -25,7 +25,7 @@ from sqlalchemy import (
     literal_column,
     text,
 )
-from sqlalchemy.engine import TwoPhaseTransaction
+from sqlalchemy.engine import RootTransaction, TwoPhaseTransaction
 from sqlalchemy.orm import Session, SessionTransaction, scoped_session
 from sqlalchemy.util import await_only
 
@@ -74,6 +74,9 @@ _WRAPPED: Final = ("_commit_impl", "_rollback_impl")
 
 _guards: Final[weakref.WeakKeyDictionary[Dialect, dict[str, PathGuard]]] = weakref.WeakKeyDictionary()
 """For each engine, by table. A guard remembers what kind of server it has."""
+
+_outlasting: Final[weakref.WeakSet[BaseLease]] = weakref.WeakSet()
+"""The leases whose fenced transaction has ended, and that last until another connection's transaction does."""
 
 _parse_statement: Final = lru_cache(maxsize=256)(text)
 """A guard repeats a few long statements, which `text` would otherwise scan for parameters each time."""
@@ -370,6 +373,9 @@ def _get_leases(session: object) -> TransactionLeases[Any]:
     if isinstance(owner, Session) and isinstance(owner.bind, Connection):
         is_new_part = _is_locked(owner.bind) and not vars(owner.bind)["_lessor_transaction"].has_joined(owner)
         owner = owner.bind  # the session can end while the connection's transaction goes on
+    elif isinstance(owner, Session):  # so can its locks, and the next session must not wait for them
+        binds = getattr(owner, "_Session__binds", None) or getattr(owner, "binds", {})  # public since SQLAlchemy 2.1
+        owner = next((each for each in binds.values() if isinstance(each, Connection)), owner)
     leases: TransactionLeases[Any] = vars(owner).setdefault("_lessor_leases", TransactionLeases())
     if is_new_part:  # it may be a retry
         leases.retire_lost()
@@ -398,6 +404,7 @@ def _protect(
     with leases.sharing(key, resources, acquired, given) as pairs:
         with translate_contention(pairs[0][1].name):  # on SQLite, a `begin` handler may wait for the write lock
             connection = _connect(session, bind)
+            _refuse_second_commit(connection, [lease for _, lease in pairs])
             transaction = vars(connection).get("_lessor_transaction") or _LockedTransaction(connection, leases, release)
         if isinstance(session, Session) and isinstance(session.bind, Connection):
             transaction.join(session, [lease for _, lease in pairs])
@@ -416,6 +423,19 @@ def _protect(
         transaction.cover(each, is_new_lock=is_new_lock)
         each.expire_all()  # these objects were read without the lock
     return pairs[0][1] if acquired is None else acquired
+
+
+def _refuse_second_commit(connection: Connection, leases: list[L]) -> None:
+    """On MariaDB and MySQL, a successor could miss a second commit with the same token."""
+    if connection.dialect.name not in ("mariadb", "mysql") or _is_locked(connection):
+        return
+    for lease in leases:
+        if lease in _outlasting:
+            raise LockMisused(
+                f"{format_name(lease.path)} is still locked for an earlier transaction, which goes on in a connection "
+                "that its session is bound to; commit that connection first, or bind the session to a connection for "
+                "each engine"
+            )
 
 
 def _refuse_stale_write(
@@ -482,6 +502,7 @@ class _LockedTransaction(Generic[L]):
         self.users: list[tuple[TransactionLeases[L], object]] = []
         self._joined: weakref.WeakKeyDictionary[SessionTransaction, set[L]] = weakref.WeakKeyDictionary()
         self._sessions: weakref.WeakSet[Session] = weakref.WeakSet()
+        self._others: weakref.WeakSet[RootTransaction] = weakref.WeakSet()
         self.listeners = ExitStack()
         self.is_ending = self.is_released = self.is_abandoned = False
         for name in ("commit", "rollback"):
@@ -516,6 +537,7 @@ class _LockedTransaction(Generic[L]):
 
     def _watch(self, other: Connection) -> None:
         if other is not self._connection:
+            self._others.update(filter(None, [other.get_transaction()]))
             _listen(self.listeners, other, "commit", self._check_before_other_commit)
 
     def _check_before_other_commit(self, other: Connection) -> None:
@@ -581,13 +603,13 @@ class _LockedTransaction(Generic[L]):
             vars(self._connection).pop(name, None)
         self._opened.close()
         self.listeners.close()
-        self._release_after_sessions()
+        self._release_after_others()
 
-    def _release_after_sessions(self) -> None:
-        while self._sessions:
-            connections = set(connections_of(session := self._sessions.pop()))
-            if self._connection in connections and len(connections) > 1:
-                _call_at_end(session, self._release_after_sessions)
+    def _release_after_others(self) -> None:
+        while self._others:
+            if (other := self._others.pop()).is_active:
+                _outlasting.update(self.fences[0].leases)
+                _call_at_end(other.connection, self._release_after_others)
                 return
         self.is_released = True
         self.holders.clear()
@@ -595,21 +617,25 @@ class _LockedTransaction(Generic[L]):
         self._finalizer.detach()
 
 
-def _call_at_end(session: Session, callback: Callable[[], None]) -> None:
-    """Call back when all of the session's connections have committed or rolled back."""
-    if "_lessor_at_end" not in vars(session):  # a listener cannot remove itself, so these stay with the session
-        event.listen(session, "after_commit", _on_end, insert=True)  # the program's listeners may need the lock
-        event.listen(session, "after_rollback", _on_end, insert=True)
-        event.listen(session, "after_transaction_end", _on_end, insert=True)  # `close` causes only this event
-    vars(session).setdefault("_lessor_at_end", []).append(callback)
+def _call_at_end(connection: Connection, callback: Callable[[], None]) -> None:
+    """Call back after the connection's transaction has ended, whether a session ends it or the program does."""
+    commit, rollback = connection._commit_impl, connection._rollback_impl  # noqa: SLF001 - see `_LockedTransaction`
+    pending = [callback]
 
+    def end(method: Callable[[], None]) -> None:
+        try:
+            method()
+        except BaseException:
+            with suppress(Exception):  # as in `_LockedTransaction.commit`
+                rollback()
+            raise
+        finally:
+            if pending:  # a wrapper around this one rolls back after a failed commit
+                for name in _WRAPPED:
+                    vars(connection).pop(name, None)
+                pending.pop()()
 
-def _on_end(session: Session, ended: SessionTransaction | None = None) -> None:
-    if session.in_nested_transaction() or (ended is not None and ended.parent is not None):
-        return
-    with ExitStack() as callbacks:  # one that is interrupted must not keep the others' locks
-        while pending := vars(session)["_lessor_at_end"]:
-            callbacks.callback(pending.pop())
+    vars(connection).update(_commit_impl=partial(end, commit), _rollback_impl=partial(end, rollback))
 
 
 def _check_own_leases(leases: set[L]) -> None:

@@ -178,3 +178,64 @@ def test_changes_that_are_pending_at_the_lock_are_not_refused(site, shop, how):
         shop.transaction.write(shop.transaction.read() + 10)
     shop.transaction.commit()
     assert len(site.database.run("SELECT id FROM account WHERE id = 50")) == 1
+
+
+@pytest.fixture
+def engines(request, observer):
+    """A default engine, and one for the accounts."""
+    main, bank = [make_engine(databases.create("sqlite", request), "pysqlite") for _ in range(2)]
+    Base.metadata.create_all(main)
+    return main, bank
+
+
+def deposit(session):
+    lease = lock_transaction(session, NAME, ttl=600, timeout=0)
+    session.get(Account, 1).balance += 10
+    session.flush()
+    return lease
+
+
+@pytest.mark.parametrize("step", [1, -1])
+@pytest.mark.parametrize("ending", ["commit", "rollback", "close"])
+def test_the_lock_ends_with_connections_that_the_program_ends_itself(engines, step, ending):
+    with engines[0].connect() as main, engines[1].connect() as bank:
+        main.begin(), bank.begin()
+        with orm.Session(main, binds={Account: bank}) as session:
+            lease = deposit(session)
+            for connection in [main, bank][::step]:
+                assert lease.held
+                getattr(connection, ending)()
+            assert not lease.held
+
+
+def test_the_lock_outlasts_a_session_that_has_joined_another_connection(engines, observer):
+    with engines[1].begin() as bank:
+        for _ in range(2):
+            with orm.Session(engines[0], binds={Account: bank}) as session:
+                lease = deposit(session)
+                session.commit()
+            assert lease.held
+    assert observer.leases() == []
+
+
+@pytest.mark.parametrize("site", site_cases([("mariadb", None, "session+pymysql")]), indirect=True)
+def test_mariadb_refuses_a_second_commit_under_a_lock_that_has_outlasted_the_first(site, engines, observer):
+    main = make_engine(site.database, "pymysql")
+    with engines[1].begin() as bank, orm.Session(main, binds={Account: bank}) as session:
+        deposit(session)
+        session.commit()
+        with pytest.raises(lessor.LockMisused, match="commit that connection first"):
+            deposit(session)
+    assert observer.leases() == []
+
+
+def test_a_test_can_have_an_outer_transaction_for_each_engine(engines, observer):
+    with engines[0].connect() as main, engines[1].connect() as bank:
+        for connection in (main, bank):
+            connection.execute(text("UPDATE account SET balance = 0"))
+        for _ in range(2):
+            with orm.Session(main, binds={Account: bank}, join_transaction_mode="create_savepoint") as session:
+                deposit(session)
+                session.commit()
+        assert bank.scalar(text("SELECT balance FROM account WHERE id = 1")) == 20
+    assert observer.leases() == []
