@@ -64,7 +64,7 @@ def is_session_in_begin(value: Any) -> bool:
     ):
         try:
             value = value.registry() if value.registry.has() else None
-        except RuntimeError:  # its scope, such as Flask's application context, has not begun
+        except Exception:  # noqa: BLE001 - its scope has not begun, which each `scopefunc` reports in its own way
             return False
     if _is_instance(value, "sqlalchemy.ext.asyncio", "AsyncSession"):
         value = value.sync_session

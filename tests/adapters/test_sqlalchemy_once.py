@@ -123,12 +123,13 @@ def test_a_session_that_has_only_run_a_query_is_accepted(site, program):
     assert site.database.balance() == 10
 
 
-def test_arguments_are_neither_evaluated_nor_given_a_session(observer):
+@pytest.mark.parametrize("error", [RuntimeError, LookupError, AttributeError])
+def test_arguments_are_neither_evaluated_nor_given_a_session(observer, error):
     class Lazy:
         __class__ = property(lambda _: pytest.fail("evaluated"))
 
     def no_scope():
-        raise RuntimeError
+        raise error
 
     arguments = Lazy(), orm.scoped_session(pytest.fail), orm.scoped_session(pytest.fail, no_scope), orm.Session
     assert lessor.once(lambda: "pay", keep=600)(lambda *_: "paid")(*arguments) == "paid"
