@@ -209,8 +209,9 @@ def test_a_transaction_of_another_thread_or_loop_is_rolled_back_at_its_commit(si
             in_thread(lambda: (transaction.lock(NAME), transaction.execute(ADD.text)))
 
     with ThreadPoolExecutor(1) as pool, closing(stacks.open_stack(f"session+{driver}", site.database)) as transaction:
-        with pytest.raises(lessor.LockMisused, match="still open"):
+        with pytest.raises(lessor.LockMisused, match=r"will not commit.*keeps its locks"):
             lessor.once("pay", keep=600)(work)()
+        assert len(observer.leases()) == 1
         with pytest.raises(lessor.LockMisused, match="left it open"):
             transaction.commit() if transaction._runner else in_thread(transaction.commit)
     assert (site.database.balance(), observer.leases()) == (0, [])
