@@ -124,11 +124,16 @@ def _check_commit(callers: list[Any], _session: object) -> None:
 def _has_modified_objects(session: Any) -> bool:
     """Return whether a session has uncommitted updates, including those that a lazy load has already flushed.
 
-    Unlike `Session.dirty`, this does not iterate over the objects, which other handlers may be changing.
+    Unlike `Session.dirty`, this iterates over a copy, because other handlers may be changing the objects.
     """
     if not isinstance(session, sys.modules["sqlalchemy.orm"].Session):  # a test's stand-in
         return False
-    return bool(session.identity_map.check_modified() or getattr(session.get_transaction(), "_dirty", None))
+    objects = [state.obj() for state in session.identity_map._modified.copy()]
+    try:
+        has_changes = any(session.is_modified(each) for each in objects if each is not None)
+    except (RuntimeError, KeyError):  # another handler is changing or flushing one of them
+        return True
+    return has_changes or bool(getattr(session.get_transaction(), "_dirty", None))
 
 
 def _get_registry(extension: Any) -> Any:

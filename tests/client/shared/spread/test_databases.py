@@ -230,6 +230,17 @@ def test_a_missed_object_fails_the_commit_of_every_new_session(client, site, pla
         assert (set(refused), site.Archived.query.count()) == ({place}, 0)
 
 
+def test_an_assignment_that_changes_nothing_does_not_fail_a_commit(client, site):
+    def store():
+        site.db.session.add(site.Archived(id=1))
+        site.db.session.commit()
+
+    with site.app.app_context():
+        (entry,) = load_entries(site, 1)
+        entry.position += 0
+        assert (spread(client, [0], store), site.Archived.query.count()) == ([None], 1)
+
+
 @pytest.mark.slow
 def test_commits_that_miss_nothing_succeed(client, site):
     def change():
