@@ -620,14 +620,15 @@ class _LockedTransaction(Generic[L]):
 def _call_at_end(connection: Connection, callback: Callable[[], None]) -> None:
     """Call back after the connection's transaction has ended, whether a session ends it or the program does."""
     commit, rollback = connection._commit_impl, connection._rollback_impl  # noqa: SLF001 - see `_LockedTransaction`
-    pending = [callback]
+    pending, rolls_itself_back = [callback], _is_locked(connection)
 
     def end(method: Callable[[], None]) -> None:
         try:
             method()
         except BaseException:
-            with suppress(Exception):  # as in `_LockedTransaction.commit`
-                rollback()
+            if not rolls_itself_back:
+                with suppress(Exception):  # as in `_LockedTransaction.commit`
+                    rollback()
             raise
         finally:
             if pending:  # a wrapper around this one rolls back after a failed commit
