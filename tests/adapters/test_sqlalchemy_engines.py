@@ -134,7 +134,7 @@ def test_a_write_from_a_snapshot_that_is_older_than_the_lock_is_refused(site, sh
     shop.transaction.lock(NAME, ttl=600)
     shop.transaction.write(shop.transaction.read() + 10)
     if site.isolation or site.database.kind in ("mariadb", "mysql"):
-        with pytest.raises(lessor.LockMisused, match="before the session's first query$"):
+        with pytest.raises(lessor.LockMisused, match=r"before the session's first query$"):
             shop.transaction.commit()
         shop.transaction.rollback()
         shop.transaction.lock(NAME, timeout=0)
