@@ -1,14 +1,14 @@
 """A session whose model has another engine than the one that `lock_transaction` fences."""
 
 import gc
-from contextlib import closing
+from contextlib import ExitStack, closing
 from types import SimpleNamespace
 
 import pytest
-from sqlalchemy import event, orm
+from sqlalchemy import event, orm, text
 
 import lessor
-from lessor.adapters.sqlalchemy import lock_transaction
+from lessor.adapters.sqlalchemy import _listen, lock_transaction
 
 from ..support import databases
 from ..support.waiting import until
@@ -108,13 +108,33 @@ def test_a_listener_after_the_commit_finds_the_lock_released(shop):
     assert held == [False]
 
 
-def test_a_write_from_a_snapshot_that_is_older_than_the_lock_is_refused(site, shop):
+def test_listeners_work_on_a_connection_that_has_already_fired_events(shop):
+    calls = []
+
+    def listen(session):
+        connection = session.connection({"bind": shop.bank})
+        event.listen(connection, "before_execute", lambda *_: calls.append("program"))
+        connection.execute(text("SELECT 1"))
+        with ExitStack() as listeners:
+            for name in ("before_execute", "before_cursor_execute"):
+                _listen(listeners, connection, name, lambda *_: calls.append("lessor"))
+            connection.execute(text("SELECT 1"))
+        connection.execute(text("SELECT 1"))
+
+    shop.transaction._run(listen)
+    assert calls == ["program", "program", "lessor", "lessor", "program"]
+
+
+@pytest.mark.parametrize("has_listener", [False, True])
+def test_a_write_from_a_snapshot_that_is_older_than_the_lock_is_refused(site, shop, has_listener):
+    if has_listener:
+        event.listen(shop.bank, "after_cursor_execute", lambda *_: None)
     shop.transaction.read()
     site.database.run("UPDATE account SET balance = 10")
     shop.transaction.lock(NAME, ttl=600)
     shop.transaction.write(shop.transaction.read() + 10)
     if site.isolation or site.database.kind in ("mariadb", "mysql"):
-        with pytest.raises(lessor.LockMisused, match="bind=engine"):
+        with pytest.raises(lessor.LockMisused, match=r"before the session's first query$"):
             shop.transaction.commit()
         shop.transaction.rollback()
         shop.transaction.lock(NAME, timeout=0)
@@ -142,3 +162,80 @@ def test_a_session_that_is_abandoned_between_two_commits_releases_its_lock(reque
     assert lease.held
     del session
     until(lambda: gc.collect() >= 0 and not observer.leases(), "it is released")
+
+
+@pytest.mark.parametrize("how", ["after an earlier lock", "before both are fenced", "on a new connection"])
+def test_changes_that_are_pending_at_the_lock_are_not_refused(site, shop, how):
+    if how == "after an earlier lock":
+        shop.transaction.lock("earlier", ttl=600)
+    if how != "on a new connection":
+        shop.transaction._run(lambda session: session.connection({"bind": shop.bank}))
+    shop.session.add(Account(id=50, balance=0))
+    shop.transaction.lock(NAME, ttl=600)
+    if how == "before both are fenced":
+        shop.transaction.lock(NAME, bind=shop.bind)
+    if how != "after an earlier lock":
+        shop.transaction.write(shop.transaction.read() + 10)
+    shop.transaction.commit()
+    assert len(site.database.run("SELECT id FROM account WHERE id = 50")) == 1
+
+
+@pytest.fixture
+def engines(request, observer):
+    """A default engine, and one for the accounts."""
+    main, bank = [make_engine(databases.create("sqlite", request), "pysqlite") for _ in range(2)]
+    Base.metadata.create_all(main)
+    return main, bank
+
+
+def deposit(session):
+    lease = lock_transaction(session, NAME, ttl=600, timeout=0)
+    session.get(Account, 1).balance += 10
+    session.flush()
+    return lease
+
+
+@pytest.mark.parametrize("step", [1, -1])
+@pytest.mark.parametrize("ending", ["commit", "rollback", "close"])
+def test_the_lock_ends_with_connections_that_the_program_ends_itself(engines, step, ending):
+    with engines[0].connect() as main, engines[1].connect() as bank:
+        main.begin(), bank.begin()
+        with orm.Session(main, binds={Account: bank}) as session:
+            lease = deposit(session)
+            for connection in [main, bank][::step]:
+                assert lease.held
+                getattr(connection, ending)()
+            assert not lease.held
+
+
+def test_the_lock_outlasts_a_session_that_has_joined_another_connection(engines, observer):
+    with engines[1].begin() as bank:
+        for _ in range(2):
+            with orm.Session(engines[0], binds={Account: bank}) as session:
+                lease = deposit(session)
+                session.commit()
+            assert lease.held
+    assert observer.leases() == []
+
+
+@pytest.mark.parametrize("site", site_cases([("mariadb", None, "session+pymysql")]), indirect=True)
+def test_mariadb_refuses_a_second_commit_under_a_lock_that_has_outlasted_the_first(site, engines, observer):
+    main = make_engine(site.database, "pymysql")
+    with engines[1].begin() as bank, orm.Session(main, binds={Account: bank}) as session:
+        deposit(session)
+        session.commit()
+        with pytest.raises(lessor.LockMisused, match="commit that connection first"):
+            deposit(session)
+    assert observer.leases() == []
+
+
+def test_a_test_can_have_an_outer_transaction_for_each_engine(engines, observer):
+    with engines[0].connect() as main, engines[1].connect() as bank:
+        for connection in (main, bank):
+            connection.execute(text("UPDATE account SET balance = 0"))
+        for _ in range(2):
+            with orm.Session(main, binds={Account: bank}, join_transaction_mode="create_savepoint") as session:
+                deposit(session)
+                session.commit()
+        assert bank.scalar(text("SELECT balance FROM account WHERE id = 1")) == 20
+    assert observer.leases() == []
