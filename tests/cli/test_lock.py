@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 import threading
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -468,7 +469,8 @@ def test_the_command_ends_when_lessor_is_killed(service: str, client: lessor.Cli
     try:
         until(lambda: has_process_exited(command), "the command is gone")
     finally:
-        os.kill(other, signal.SIGKILL)
+        with suppress(ProcessLookupError):  # on Linux, the guard has killed it
+            os.kill(other, signal.SIGKILL)
     assert client.release(client.describe("x")[0].token)
 
 
