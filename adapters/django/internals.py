@@ -4,6 +4,7 @@ import inspect
 from typing import Any, Final
 
 import django
+from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections, transaction
 
@@ -58,9 +59,15 @@ def list_connections() -> list[Any]:
     return list(connections.all() if _IS_OLD_DJANGO else connections.all(initialized_only=True))
 
 
+def get_databases() -> dict[str, dict[str, Any]]:
+    """Return the settings of each database. Unlike `connections.settings`, this does not freeze them."""
+    databases: dict[str, dict[str, Any]] = vars(connections).get("settings", settings.DATABASES)
+    return databases
+
+
 def list_open_connections() -> list[Any]:
     """Return the connections that `can_roll_back`."""
-    manual = [connections[alias] for alias in connections if not connections.settings[alias].get("AUTOCOMMIT", True)]
+    manual = [connections[alias] for alias, each in get_databases().items() if not each.get("AUTOCOMMIT", True)]
     return list(filter(can_roll_back, dict.fromkeys((*list_connections(), *manual))))
 
 

@@ -11,7 +11,7 @@ from ...client.shared.lease import BaseLease, was_released
 from ...core.text import format_name
 from ...core.wire.resources import WRITE
 from .internals import in_atomic_block, list_connections
-from .writes import find_writes, watch_writes
+from .writes import find_writes, get_written, watch_writes
 
 
 class _Blocks:
@@ -57,12 +57,11 @@ def mark_refused(connection: Any) -> None:
 
 
 def find_uncommitted_write(lease: BaseLease) -> LockMisused | None:
-    for connection in list_connections():
-        writes = find_writes(connection)
-        if writes and writes.has_any_after(lease._granted_at_tick) and _is_exclusive(lease) and lease.held:  # noqa: SLF001
+    for alias, writes in get_written().items():
+        if writes.has_any_after(lease._granted_at_tick) and _is_exclusive(lease) and lease.held:  # noqa: SLF001
             return _make_error(
                 f"the lock {format_name(lease.path)} does not last until the commit of a write to the database "
-                f"{connection.alias!r}"
+                f"{alias!r}"
             )
     return None
 

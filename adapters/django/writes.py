@@ -9,12 +9,16 @@ from functools import partial, wraps
 from typing import Any, Final
 
 import django.db.models  # noqa: F401 - the next import is circular unless this one comes first
+from asgiref.local import Local
 from django.db.backends.base.operations import BaseDatabaseOperations
 
 from ...client.shared.frameworks import ticks
 from .internals import can_roll_back, in_transaction
 
 _WRITERS: Final = frozenset(["SQLInsertCompiler", "SQLUpdateCompiler", "SQLDeleteCompiler"])
+
+_thread: Final = Local(thread_critical=True)
+"""Has the scope of Django's connections. Its `written` spares each release a look at every configured database."""
 
 
 class Writes:
@@ -40,6 +44,7 @@ class Writes:
         for check in list(self.checks.values()):
             check()
         self._latest[self._find_savepoint()] = next(ticks)
+        _thread.written = {**get_written(), self._connection.alias: self}
 
     def has_any_after(self, tick: int) -> bool:
         """Return whether a write that came after this tick may yet be committed."""
@@ -68,6 +73,11 @@ class Writes:
     def _forget(self) -> None:
         self.checks.clear()
         self._latest.clear()
+
+
+def get_written() -> dict[str, Writes]:
+    """Return the databases, by alias, in which this thread has ever written inside a transaction."""
+    return getattr(_thread, "written", {})
 
 
 def find_writes(connection: Any) -> Writes | None:

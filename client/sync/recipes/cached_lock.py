@@ -196,7 +196,7 @@ class CachedLock(BaseLock):
             lease = block.lease
             lost, _ = lease._prepare_release("the `with` block ended")
             # The next block may start now, as after a release.
-            misuse = None if lease._django is None else lease._django.find_uncommitted_write(lease)
+            misuse = lease._find_uncommitted_write()
             lease._raw_record.acquirer = None  # nothing works under it until the next block
             block.leave(failed=error is not None)
         except BaseException as failure:  # a signal handler may have raised before the next turn was woken

@@ -17,10 +17,17 @@ from django.core.exceptions import ImproperlyConfigured  # noqa: E402
 from django.db import connection, models, transaction  # noqa: E402
 from django.test import TestCase, override_settings  # noqa: E402
 
+
+async def do_nothing():
+    pass
+
+
 with lessor.lock("x"):
     assert not settings.configured
 settings.configure()
-with lessor.lock("x"):  # which must not freeze the settings
+lessor.once("early", keep=60)(lambda: None)()
+asyncio.run(lessor.aio.once("early task", keep=60, shield=False)(do_nothing)())
+with lessor.lock("x"):  # none of these may freeze the settings
     settings.DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
 django.setup()
 
