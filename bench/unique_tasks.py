@@ -36,7 +36,8 @@ def measure(broker_url: str, calls: int) -> dict[str, list[float]]:
     samples = defaultdict(list)
     with Celery(broker=broker_url) as app, redis.Redis.from_url(broker_url) as broker:
         broker.config_set("appendonly", "no")  # Redis's default
-        plain, unique = app.task(export, name="plain"), app.task(export, name="unique", base=Unique)
+        plain = app.task(export, name="plain")
+        unique = app.task(export, name="unique", base=Unique, unique_until="end")
         for store in range(-WARM_UP_CALLS, calls):
             for kind, task in ((PLAIN, plain), (NEW, unique), (DUPLICATE, unique)):
                 began = time.perf_counter()

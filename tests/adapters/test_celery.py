@@ -72,7 +72,8 @@ class Site:
         def export(store, pages=1):
             self.runs.append(store)
 
-        return self.app.task(function or export, **{"base": Unique, "name": "export", "shared": False} | options)
+        defaults = {"base": Unique, "name": "export", "shared": False, "unique_until": "end"}
+        return self.app.task(function or export, **defaults | options)
 
     def count(self):
         return self._queue.qsize()
@@ -126,6 +127,10 @@ def site(namespace_url, monkeypatch):
         with app.connection() as connection:
             connection.app = app
             yield Site(client, connection)
+
+
+def do_nothing():
+    pass
 
 
 def elsewhere(function, *args):
@@ -462,6 +467,26 @@ def test_a_wrong_option_is_named_before_anything_is_sent(site, options, text, pl
     with pytest.raises(lessor.BadRequest, match=text):
         site.define(**options).delay("north")
     assert (site.count(), site.holders()) == (0, [])
+
+
+@pytest.mark.parametrize("is_eager", [False, True])
+def test_a_task_without_unique_until_is_refused_but_the_others_are_sent(site, is_eager):
+    site.app.conf.task_always_eager = is_eager
+    omitted, other = site.app.task(do_nothing, base=Unique, name="reindex", shared=False), site.define()
+    other.delay("north")
+    with pytest.raises(lessor.BadRequest, match=r'unique_until of the task reindex .* not set.*"end".*"start"'):
+        omitted.delay()
+    other.delay("south")
+    assert site.count() + len(site.runs) == 2
+
+
+def test_a_worker_does_not_start_and_names_each_task_without_unique_until(site):
+    site.app.conf.task_annotations = {"annotated": {"unique_until": "start"}}
+    for name in ("first", "second", "annotated", "celery.builtin"):
+        site.app.task(do_nothing, base=Unique, name=name, shared=False)
+    with pytest.raises(SystemExit) as stopped:
+        site.app.WorkController(pool="solo")
+    assert re.findall(r"unique_until of the task (\S+)", stopped.value.code) == ["first", "second"]
 
 
 def test_an_argument_that_cannot_be_compared_is_named_unless_it_does_not_count(site):
@@ -809,6 +834,7 @@ def test_a_task_can_call_itself_directly(site):
 def test_a_class_that_replaces_call_and_init_still_takes_its_lock(site):
     class Export(Unique):
         name = "export"
+        unique_until = "end"
 
         def __init__(self):
             self.label = "held by"

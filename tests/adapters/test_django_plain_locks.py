@@ -378,7 +378,7 @@ def test_a_unique_task_is_refused_in_the_transaction_of_its_base_class(database,
                 return super().__call__(*args, **kwargs)
 
     with celery.Celery(set_as_current=False) as app:
-        task = app.task(add, base=type("Base", (Atomic, Unique), {}), name="add", shared=False)
+        task = app.task(add, base=type("Base", (Atomic, Unique), {"unique_until": "end"}), name="add", shared=False)
         with refused():
             build_tracer("add", task, app=app, eager=True, propagate=True)("1", (alias,), {}, {"id": "1"})
     assert database.balance() == 0

@@ -82,7 +82,7 @@ def queued_celery_task(terminal: Terminal) -> None:
         terminal.monkeypatch.setattr(reservations, "default_client", lambda: client)
         terminal.monkeypatch.setattr(reservations, "REQUEST_TIMEOUT_S", 60)
 
-        @app.task(name="exports.export", base=Unique, shared=False)
+        @app.task(name="exports.export", base=Unique, unique_until="end", shared=False)
         def export(store: str) -> None:
             pass
 

@@ -70,7 +70,7 @@ app.config_from_object("celeryconfig")
 
 {base_class}
 
-@app.task(base=AppUnique, bind=True)
+@app.task(base=AppUnique, unique_until="end", bind=True)
 def export(self, store):
     use_the_framework(self)
     import_orders(store)

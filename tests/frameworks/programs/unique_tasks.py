@@ -63,7 +63,9 @@ if "DjangoTask" in SETTINGS["bases"]:
     settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
     bases["DjangoTask"] = DjangoTask
 
-Base = type("Base", tuple(bases[name] for name in SETTINGS["bases" if __name__ == "__main__" else "worker_bases"]), {})
+
+class Base(*(bases[name] for name in SETTINGS["bases" if __name__ == "__main__" else "worker_bases"])):
+    unique_until = "end"
 
 
 def note(key, kind, request):
