@@ -21,6 +21,18 @@ DIGEST_LENGTH: Final = 32
 """Hexadecimal digits. A collision would drop a task, so this keeps 128 bits."""
 
 
+class Scope(NamedTuple):
+    """What decides, besides the arguments, whether a call is a duplicate. It is empty without options or headers.
+
+    Attributes:
+        place: the hash of its headers, its queue and its expiry.
+        due: the hash of its `countdown` or `eta`.
+    """
+
+    place: str = ""
+    due: str = ""
+
+
 class Call(NamedTuple):
     """What equal calls of a task have in common.
 
@@ -32,15 +44,17 @@ class Call(NamedTuple):
     task: str
     digest: str
     exact_digest: str
+    scope: Scope = Scope()
 
     @property
     def active(self) -> tuple[str, ...]:
         """The name on which each task has a read lease for as long as it makes equal calls duplicates."""
-        return ROOT, self.task, self.exact_digest, "active"
+        digest = _hash([self.exact_digest, *self.scope]) if any(self.scope) else self.exact_digest
+        return ROOT, self.task, digest, "active"
 
     @property
     def running(self) -> tuple[str, ...]:
-        """The name on which the runs take turns."""
+        """The name on which the runs take turns, whatever their scope."""
         return ROOT, self.task, self.digest, "running"
 
 

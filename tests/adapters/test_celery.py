@@ -9,6 +9,7 @@ import threading
 import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from decimal import Decimal
 from unittest.mock import Mock
 
@@ -32,7 +33,7 @@ from celery.exceptions import Ignore  # noqa: E402
 
 from lessor.adapters.celery import Unique, contention, outage, reservations, results  # noqa: E402
 from lessor.adapters.celery import task as adapter  # noqa: E402
-from lessor.adapters.celery.names import Call  # noqa: E402
+from lessor.adapters.celery.names import Call, hash_options  # noqa: E402
 
 HOUR = 3600
 
@@ -145,7 +146,7 @@ def elsewhere(function, *args):
 def test_equal_calls_share_one_task_until_it_has_run(site):
     export = site.define()
     first = export.delay("north")
-    equal = [export.delay("north", 1), export.delay(pages=1, store="north"), export.s("north").apply_async(countdown=9)]
+    equal = [export.delay("north", 1), export.delay(pages=1, store="north"), export.s("north").apply_async(priority=9)]
     assert ({result.id for result in equal}, site.count(), site.holders()) == ({first.id}, 1, [first.id])
     assert (site.deliver()[0], site.holders()) == ("SUCCESS", [])
     assert len({first.id, export.delay("north").id, export.delay("north", 2).id, export.delay("south").id}) == 4
@@ -364,7 +365,7 @@ def test_a_new_task_awaits_three_requests_and_a_duplicate_two(site, monkeypatch)
 
 def test_a_send_that_fails_leaves_no_reservation(site, monkeypatch):
     export = site.define()
-    monkeypatch.setattr(site.app, "send_task", Mock(side_effect=ConnectionError))
+    monkeypatch.setattr(site.app.amqp, "send_task_message", Mock(side_effect=ConnectionError))
     with pytest.raises(ConnectionError):
         export.delay("north")
     until(lambda: not site.holders(), "the release")
@@ -372,7 +373,7 @@ def test_a_send_that_fails_leaves_no_reservation(site, monkeypatch):
 
 def test_the_reservation_is_short_until_the_task_has_been_sent(site, monkeypatch):
     export, during = site.define(), []
-    monkeypatch.setattr(site.app, "send_task", lambda *_, **__: during.append(site.expires_in()))
+    monkeypatch.setattr(site.app.amqp, "send_task_message", lambda *_, **__: during.append(site.expires_in()))
     export.delay("north")
     assert during[0] <= reservations.TTL_S < site.expires_in()
 
@@ -426,6 +427,216 @@ def test_a_refused_extension_is_logged(site, caplog):
     assert (site.count(), "was not extended" in caplog.text) == (1, True)
 
 
+# --- headers and options ---------------------------------------------------------------------------------------------
+
+TOMORROW = dt.datetime.now(dt.UTC) + dt.timedelta(days=1)
+SCOPES = [
+    {},
+    {"headers": {"tenant": "acme"}},
+    {"headers": {"tenant": "globex"}},
+    {"headers": {"headers": {"tenant": "initech"}}},
+    {"headers": {"baggage_owner": "acme"}},
+    {"stamped_headers": ["tenant"], "tenant": "hooli"},
+    {"queue": "host1"},
+    {"queue": "host2"},
+    {"exchange": "hosts", "routing_key": "host1"},
+    {"countdown": HOUR},
+    {"countdown": 2 * HOUR},
+    {"eta": TOMORROW},
+    {"expires": HOUR},
+    {"expires": 2 * HOUR},
+    {"expires": TOMORROW},
+]
+ACME = {"headers": {"tenant": "acme"}}
+
+
+def send(task, **options):
+    return task.apply_async(("north",), **options).id
+
+
+@pytest.mark.parametrize("unique_on", [None, ["store"]])
+def test_a_call_is_a_duplicate_only_with_the_same_headers_queue_and_times(site, unique_on):
+    task = site.define(unique_on=unique_on)
+    first, second = ([send(task, **options) for options in SCOPES] for _ in range(2))
+    assert (len(set(first)), second) == (len(SCOPES), first)
+
+
+@pytest.mark.parametrize(
+    ("one", "other"),
+    [
+        ({}, {"countdown": 0, "eta": None, "expires": None, "headers": {}, "queue": None}),
+        ({}, {"headers": {"celery_beat_task": True, "periodic_task_name": "nightly"}}),
+        ({}, {"headers": {"traceparent": "1", "baggage": "2", "X-B3-TraceId": "3", "headers": {"sentry-trace": "4"}}}),
+        ({"headers": {"request_id": 1}}, {"headers": {"request_id": 2, "headers": {"request_id": 2}}}),
+        (ACME, {"headers": {"tenant": "acme", "headers": {"tenant": "acme"}}}),
+        ({"countdown": 60}, {"countdown": 60.0}),
+        ({"eta": TOMORROW}, {"eta": TOMORROW.astimezone(dt.timezone(dt.timedelta(hours=2))).isoformat()}),
+    ],
+)
+def test_what_says_nothing_about_the_work_does_not_count(site, one, other):
+    task = site.define(unique_ignore_headers=["request_id"])
+    assert send(task, **one) == send(task, **other)
+
+
+def test_a_header_that_cannot_be_compared_equals_no_other(site, monkeypatch):
+    monkeypatch.setattr(site.app.amqp, "send_task_message", Mock())
+    task, headers = site.define(), {"tenant": object()}
+    assert send(task, headers=headers) != send(task, headers=headers)
+
+
+@pytest.mark.parametrize("place", ["base class", "send_task", "router"])
+def test_a_tenant_counts_wherever_it_is_added(site, monkeypatch, place):
+    def add_tenant(function):
+        return lambda *args, **options: function(*args, **options | {"headers": {"tenant": tenant}})
+
+    class TenantTask(celery.Task):
+        apply_async = add_tenant(celery.Task.apply_async)
+
+    if place == "send_task":
+        monkeypatch.setattr(site.app, "send_task", add_tenant(site.app.send_task))
+    if place == "router":
+        site.app.conf.task_routes = [lambda *_, **__: {"queue": tenant}]
+    task, ids = site.define(base=type("Base", (Unique, TenantTask), {}) if place == "base class" else Unique), []
+    for tenant in ["acme", "globex", "acme"]:  # noqa: B007 - the functions above read it
+        ids.append(send(task))  # noqa: PERF401 - they would not see a comprehension's variable
+    assert ids[0] == ids[2] != ids[1]
+
+
+@pytest.mark.parametrize(
+    ("options", "routes"),
+    [
+        ({"queue": "own", "expires": HOUR}, None),
+        ({"exchange": "hosts", "routing_key": "own"}, None),
+        ({}, {"export": "own"}),
+        ({}, {"exp*": {"queue": "own", "routing_key": "key", "headers": {"team": "shop"}}}),
+        ({}, {"export": {"priority": 3}}),
+        ({"queue": "own"}, {"export": {"queue": "overridden"}}),
+        ({}, [lambda *_, **__: None, {"other": "other"}, {"export": "own"}]),
+    ],
+)
+@pytest.mark.filterwarnings(r"ignore:\s*The '\w+' task attribute is deprecated")
+def test_a_plain_call_keeps_the_name_of_earlier_releases_whatever_its_task_has(site, options, routes):
+    """Do not update the hash, which is that of 0.14.0."""
+    site.app.conf.task_routes = routes
+    task = site.define(**options)
+    first = send(task)
+    assert [view.path[2] for view in site.client.leases()] == ["3e5a69116c8414c8d9595339c821f112"]
+    assert first == send(task, **options) != send(task, queue="another")
+
+
+@pytest.mark.parametrize("protocol", [1, 2])
+@pytest.mark.parametrize("how", ["retry", "before_start", "put back"])
+def test_a_task_that_is_sent_again_still_counts_as_its_call(site, how, protocol):
+    def export(self, store):
+        if how == "retry" and not self.request.retries:
+            self.retry(countdown=9)
+        return send_elsewhere(**options)
+
+    def before_start(self, *_):
+        if how == "before_start" and not self.request.retries:
+            self.retry(countdown=9)
+
+    def send_elsewhere(**options):
+        return elsewhere(lambda: send(task, **options))
+
+    def take():
+        message = site.take()
+        ours = {name: value for name, value in message.headers.items() if name.startswith("lessor_")}
+        if protocol == 1:  # a worker then has the headers only in `request.headers`
+            message.headers = {name: message.headers[name] for name in message.headers.keys() - ours}
+        message.headers["headers"] = ACME["headers"] | (ours if protocol == 1 else {})  # Sentry's copy lacks ours
+        return message
+
+    task, options = site.define(export, bind=True, before_start=before_start), ACME | {"countdown": 1, "expires": HOUR}
+    first = send(task, **options)
+    with site.client.lock(("celery", "export", hash_options("export", {"store": "north"}), "running")) as lease:
+        if how != "put back":
+            lease.release()
+        assert site.deliver(take())[0] == "RETRY"
+    assert (send(task, **options), site.count()) == (first, 1)
+    assert (site.deliver(take()), site.holders()) == (("SUCCESS", first), [])
+
+
+def test_tasks_that_differ_only_in_their_headers_take_turns(site):
+    def export(store):
+        return elsewhere(site.deliver)[0]
+
+    task = site.define(export)
+    send(task), send(task, **ACME)
+    assert site.deliver() == ("SUCCESS", "RETRY")
+
+
+@pytest.mark.parametrize("headers", [{}, ACME["headers"]])
+def test_the_run_of_a_task_from_send_task_drops_only_calls_with_its_headers(site, headers):
+    def export(store):
+        return [elsewhere(lambda each=each: send(task, headers=each)) == first.id for each in ({}, ACME["headers"])]
+
+    task = site.define(export)
+    first = site.app.send_task("export", ("north",), headers=headers)
+    assert site.deliver() == ("SUCCESS", [not headers, bool(headers)])
+
+
+@each_until
+def test_a_successor_has_its_own_headers_queue_and_expiry(site, unique_until):
+    def call(task):
+        again = elsewhere(send, task)
+        return again, [send(task, **each) for each in (ACME, {"queue": "host1"}, {"expires": HOUR})]
+
+    again, ids = run_once(site, call, unique_until=unique_until)
+    task = site.app.tasks["export"]
+    assert len({again, *ids}) == 4
+    assert [send(task, **each) for each in (ACME, {"queue": "host1"}, {"expires": HOUR})] == ids
+
+
+@each_until
+@pytest.mark.parametrize("options", [{}, {"countdown": 5}])
+def test_a_successor_counts_as_having_its_senders_time_only_if_it_is_due_later(site, unique_until, options):
+    def export(store):
+        return send(task, countdown=HOUR), send(task, **ACME)
+
+    task = site.define(export, unique_until=unique_until)
+    send(task, **options)
+    later, at_once = site.deliver()[1]
+    assert (send(task, **options), send(task, **ACME)) == (later, at_once)
+
+
+@each_until
+def test_a_task_whose_successor_has_other_options_keeps_one_chain(site, unique_until):
+    def export(store):
+        return send(task, countdown=60, queue="chains")
+
+    task = site.define(export, unique_until=unique_until)
+    assert len({send(task) and site.deliver()[1] for _ in range(3)}) == 1
+
+
+@each_until
+def test_two_successors_for_another_tenant_that_are_due_at_different_times_are_both_sent(site, unique_until):
+    def call(task):
+        return len({send(task, countdown=seconds, **ACME) for seconds in (60, HOUR, 60)})
+
+    assert run_once(site, call, unique_until=unique_until) == 2
+
+
+def test_a_base_class_does_not_take_a_duplicate_for_a_failure(site):
+    class Forgiving(celery.Task):
+        def apply_async(self, *args, **options):
+            with suppress(Exception):
+                return super().apply_async(*args, **options)
+
+    task = site.define(base=type("Base", (Unique, Forgiving), {}))
+    assert send(task) == send(task)
+
+
+def test_what_a_later_base_class_puts_off_is_sent_without_a_reservation(site):
+    class Deferred(celery.Task):
+        def apply_async(self, *args, **options):
+            sends.append(functools.partial(super().apply_async, *args, **options))
+
+    task, sends = site.define(base=type("Base", (Unique, Deferred), {})), []
+    task.delay("north"), task.delay("north")
+    assert (len({each().id for each in sends}), site.holders()) == (2, [])
+
+
 # --- names and mistakes ----------------------------------------------------------------------------------------------
 
 
@@ -458,6 +669,8 @@ def test_the_names_are_those_of_earlier_releases_and_hide_the_arguments(site):
         ({"unique_for": "8d"}, "unique_for"),
         ({"unique_until": "started"}, 'unique_until .* "end" or "start"'),
         ({"unique_until": None}, "unique_until"),
+        ({"unique_ignore_headers": "trace"}, r"unique_ignore_headers .* \['trace'\]"),
+        ({"unique_ignore_headers": [1]}, "unique_ignore_headers"),
     ],
 )
 @pytest.mark.parametrize("place", ["decorator", "annotations"])

@@ -104,9 +104,27 @@ def test_a_duplicate_during_a_countdown_is_not_sent(site, key):
     with site.closed_gate(key):
         task_id = site.send(f"work.apply_async([{key!r}], countdown=1)")
         site.wait_for_receipt(task_id)
-        assert site.send(f"work.delay({key!r})") == task_id
+        assert site.send(f"work.apply_async([{key!r}], countdown=1)") == task_id
     assert site.wait_for_result(task_id) == key
     assert site.runs(key) == [task_id]
+
+
+def test_each_tenant_has_its_own_task_also_after_it_has_been_put_back(site, key):
+    calls = [f"work.apply_async([{key!r}], headers={{'tenant': {tenant!r}}})" for tenant in ("acme", "globex")]
+    with site.closed_gate(key):
+        ids = [site.send(call) for call in calls]
+        site.wait_for(key, "postponed", 2)
+        assert [site.send(call) for call in calls] == ids
+    assert [site.wait_for_result(task_id) for task_id in ids] == [key] * 2
+    assert sorted(site.runs(key)) == sorted(set(ids))
+
+
+def test_the_run_of_a_task_from_send_task_drops_a_duplicate(site, key):
+    with site.closed_gate(key):
+        task_id = site.send(f"app.send_task('work', [{key!r}])")
+        site.wait_for(key, "began")
+        assert site.send(f"work.delay({key!r})") == task_id
+    assert site.wait_for_result(task_id) == key
 
 
 def test_a_duplicate_during_a_run_gets_the_result_of_that_run(site, key):
@@ -270,7 +288,7 @@ def test_a_revoked_task_keeps_its_name_until_a_worker_discards_it(site, key):
     task_id = site.send(f"work.apply_async([{key!r}], queue='parked-{key}')")
     assert site.send(f"app.control.revoke({task_id!r}, destination=[{site.worker_name!r}], reply=True, timeout=60)")
     site.send(f"work.AsyncResult({task_id!r}).forget()")  # newer versions of Celery record it as revoked at once
-    assert site.send(f"work.delay({key!r})") == task_id
+    assert site.send(f"work.apply_async([{key!r}], queue='parked-{key}')") == task_id
     site.store.rpoplpush(f"parked-{key}", site.queue)
     check_runs_again(site, "work", key, task_id)
     assert task_id not in site.runs(key)
@@ -280,9 +298,10 @@ def test_a_queued_task_that_the_backend_knows_as_revoked_drops_no_call(site, key
     task_id = site.send(f"work.apply_async([{key!r}], queue='parked-{key}')")
     assert site.send(f"app.control.revoke({task_id!r}, destination=[{site.worker_name!r}], reply=True, timeout=60)")
     site.wait_for_result(task_id, "REVOKED")
-    later = site.send(f"work.delay({key!r})")
+    later = site.send(f"work.apply_async([{key!r}], queue='parked-{key}')")
+    for _ in (task_id, later):
+        assert site.store.rpoplpush(f"parked-{key}", site.queue)
     assert site.wait_for_result(later) == key
-    site.store.rpoplpush(f"parked-{key}", site.queue)
     site.wait_until_free(task_id, later)
     assert site.runs(key) == [later]
 
@@ -413,6 +432,8 @@ def check_main_cases(site: Site) -> None:
     test_24_equal_calls_at_once_get_one_id_and_one_run(site, new_key())
     test_arguments_are_equal_by_position_by_keyword_and_by_default(site, new_key())
     test_a_duplicate_during_a_run_gets_the_result_of_that_run(site, new_key())
+    test_each_tenant_has_its_own_task_also_after_it_has_been_put_back(site, new_key())
+    test_the_run_of_a_task_from_send_task_drops_a_duplicate(site, new_key())
     test_a_retry_runs(site, new_key(), "retry")
     test_a_retry_runs(site, new_key(), "autoretry")
     test_a_task_queues_its_own_successor(site, new_key())
