@@ -1,7 +1,8 @@
 """A base class for Celery tasks that are never queued twice.
 
 `task.py` connects it to Celery, `names.py` decides which calls are equal, and `reservations.py` has the leases.
-`scopes.py` tells calls apart by their headers and options, which `routing.py` intercepts.
+`scopes.py` tells calls apart by their headers and options, which `routing.py` intercepts. `receipts.py` ties a
+reservation to the worker that has its message.
 `results.py` asks the result backend about a task that may have ended. `outage.py` spares a worker most of its attempts
 during an outage, and `contention.py` most of its waits behind a long run.
 """

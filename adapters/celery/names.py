@@ -63,6 +63,11 @@ def to_id_path(task: str, task_id: str) -> tuple[str, ...]:
     return ROOT, task, "id", task_id
 
 
+def to_worker_path(worker: str) -> tuple[str, ...]:
+    """Return the name that a worker holds while it lives. No unique task's name begins with `celery.`."""
+    return ROOT, "celery.workers", worker
+
+
 def select_parameters(task: str, signature: inspect.Signature, unique_on: object) -> list[str]:
     """Return the names of the parameters that count, or raise BadRequest if `unique_on` is invalid."""
     if unique_on is None:

@@ -31,7 +31,7 @@ from celery.app.task import Context  # noqa: E402
 from celery.app.trace import build_tracer  # noqa: E402
 from celery.exceptions import Ignore  # noqa: E402
 
-from lessor.adapters.celery import Unique, contention, outage, reservations, results  # noqa: E402
+from lessor.adapters.celery import Unique, contention, outage, receipts, reservations, results  # noqa: E402
 from lessor.adapters.celery import task as adapter  # noqa: E402
 from lessor.adapters.celery.names import Call, hash_options  # noqa: E402
 
@@ -899,6 +899,27 @@ def test_a_failure_frees_the_name_and_is_not_put_back(site, error, place):
     task = site.define(fail) if place == "run" else site.define(before_start=fail)
     task.delay("north")
     assert (site.deliver(), site.holders(), site.count()) == (("FAILURE", error), [], 0)
+
+
+def test_a_reservation_counts_only_while_the_worker_that_has_signed_it_holds_its_name(site):
+    task, worker = site.define(), receipts.Receipts()
+    waiting, left = task.delay("north").id, task.delay("south").id
+    worker._worker, worker._unsigned = "one", {("export", waiting): lambda: False, ("export", left): lambda: True}
+    worker._sign_batch()
+    (lease,) = site.client.describe(("celery", "celery.workers", "one"))
+    assert [reservations.find_reservation("export", each).data for each in (waiting, left)] == [b"one", b""]
+    assert task.delay("north").id == waiting
+    site.client.release(lease.token)
+    assert (task.delay("south").id, task.delay("north").id == task.delay("north").id != waiting) == (left, True)
+
+
+@pytest.mark.parametrize("exitcode", [None, 0, 1])
+def test_only_a_clean_shutdown_extends_a_workers_lease(site, monkeypatch, exitcode):
+    monkeypatch.setattr(adapter, "_receipts", worker := receipts.Receipts())
+    worker._lease = reservations.hold_worker_name("one")
+    signals.worker_shutdown.send(Mock(exitcode=exitcode))
+    assert (site.expires_in() > reservations.TTL_S) == (not exitcode)
+    worker._lease.release()
 
 
 def test_a_worker_that_discards_a_task_frees_its_name(site):

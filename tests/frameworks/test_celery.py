@@ -169,7 +169,7 @@ def check_that_two_calls_run_once(site: Recipe, imports: str) -> None:
     assert site.client.leases(), "it runs under a lock"
     site.finish_work()
     until(lambda: "succeeded in" in site.read_output(worker), "the task succeeds")
-    until(lambda: not site.client.leases(), "its name is free again")
+    until(lambda: all("celery.workers" in view.path for view in site.client.leases()), "its name is free again")
 
 
 def test_a_unique_task_that_is_called_twice_runs_once(recipe: Callable[[str], Recipe]) -> None:

@@ -350,6 +350,46 @@ def test_a_killed_worker_frees_the_names_of_its_running_and_its_prefetched_task(
         check_runs_again(site, "work", key, running)
 
 
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
+def test_a_task_that_a_killed_worker_had_prefetched_drops_no_calls(make_site, key, pool):
+    with make_site(ttl_s=SHORT_TTL_S, concurrency=1, pool=pool) as site:
+        with site.closed_gate(busy := new_key()):
+            site.send(f"work.delay({busy!r})")
+            site.wait_for(busy, "began")
+            call = f"work.apply_async([{key!r}], countdown=0.1)"  # gevent would otherwise block in its full pool
+            prefetched = site.send(call)
+            worker = site.wait_for_signature(prefetched)
+            until(lambda: site.client.describe(worker)[0].held_for > SHORT_TTL_S, "the worker renews its lease")
+            assert site.send(call) == prefetched
+            site.kill(site.worker)
+        until(lambda: not site.client.describe(worker), "the worker's lease expires")
+        later = site.send(call)
+        assert (later != prefetched, site.send(call)) == (True, later)
+        site.start_worker()
+        assert site.wait_for_result(later) == key
+
+
+def test_a_task_that_a_worker_returns_at_its_shutdown_still_drops_calls_and_is_signed_again(make_site, key):
+    with make_site(ttl_s=SHORT_TTL_S) as site:
+        task_id = site.send(call := f"work.apply_async([{key!r}], countdown=600)")
+        worker = site.wait_for_signature(task_id)
+        site.worker.terminate()
+        until(lambda: site.worker.poll() is not None, "the worker exits")
+        (lease,) = site.client.describe(worker)
+        assert (lease.expires_in > 3000, site.send(call)) == (True, task_id)
+        site.start_worker()
+        site.wait_for_signature(task_id, other_than=worker)
+
+
+def test_a_worker_that_has_lost_its_name_takes_it_again(make_site, key):
+    with make_site() as site:
+        task_id = site.send(call := f"work.apply_async([{key!r}], countdown=600)")
+        (lease,) = site.client.describe(worker := site.wait_for_signature(task_id))
+        site.client.break_lease(lease.token, "instead of an outage")
+        until(lambda: [view for view in site.client.describe(worker) if view.token > lease.token], "it has a new lease")
+        assert site.send(call) == task_id
+
+
 def test_a_call_just_after_a_kill_is_sent_and_runs(site, key):
     with site.closed_gate(key):
         killed = site.send(f"work.delay({key!r})")

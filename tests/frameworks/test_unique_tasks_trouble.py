@@ -125,6 +125,17 @@ def test_several_senders_with_a_restricted_key(make_site):
         site.wait_until_free()
 
 
+def test_a_worker_with_a_restricted_key_signs_once_a_full_quota_has_room(make_site, operator, name):
+    with make_site() as site:
+        operator.alter_namespace(name, claims_max=1)
+        task_id = site.send(call := f"work.apply_async([{new_key()!r}], countdown=600)")
+        until(lambda: "if this worker is killed now" in site.read_logs(), "the worker's lease is refused")
+        assert site.send(call) == task_id
+        operator.alter_namespace(name, claims_max=10)
+        site.wait_for_signature(task_id)
+        assert site.send(call) == task_id
+
+
 @pytest.mark.parametrize("quota", ["key", "namespace"])
 def test_a_backlog_drains_although_its_reservations_fill_a_quota(make_site, operator, name, quota):
     keys, claims = [new_key() for _ in range(12)], 8

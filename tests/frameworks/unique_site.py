@@ -28,6 +28,8 @@ from ..support.waiting import until
 
 PROGRAM = Path(__file__).with_name("programs") / "unique_tasks.py"
 
+WORKERS = "celery.workers"
+
 LONG_TTL_S = 600
 """Longer than any test, so a name that becomes free must have been released."""
 
@@ -252,7 +254,17 @@ class Site:
 
     def leases(self, *task_ids: str) -> list[lessor.LeaseView]:
         """Return the leases of these tasks, or by default of all."""
-        return [view for view in self.client.leases() if not view.waiting and (not task_ids or view.holder in task_ids)]
+        views = [view for view in self.client.leases() if not view.waiting and WORKERS not in view.path]
+        return [view for view in views if not task_ids or view.holder in task_ids]
+
+    def wait_for_signature(self, task_id: str, other_than: tuple[str, ...] = ()) -> tuple[str, ...]:
+        """Wait until a worker has signed a task's reservation, and return the name that this worker holds."""
+
+        def find() -> list[tuple[str, ...]]:
+            paths = [("celery", WORKERS, view.data.decode()) for view in self.leases(task_id) if view.data]
+            return [path for path in paths if path != other_than]
+
+        return until(find, "a worker signs the reservation")[0]
 
     def wait_until_free(self, *task_ids: str) -> None:
         until(lambda: not self.leases(*task_ids), "no lease is left")
