@@ -3,6 +3,7 @@
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -114,3 +115,31 @@ def test_no_runs_overlap_beside_a_worker_of_the_last_release(make_site, tmp_path
         with stress.calling():
             until(lambda: min(count_runs(old), count_runs(new)) >= 2 * RUNS, "both workers have run many tasks")
         stress.check_runs()
+
+
+@pytest.mark.parametrize("task", ["work", "refresh"])
+def test_tasks_with_headers_and_options_take_turns_with_a_worker_of_the_last_release(make_site, tmp_path, task):
+    """That worker knows nothing of them. Each worker has a queue of its own, so that both get to wait for the other."""
+    source = extract_release(LAST_RELEASE, tmp_path / "release")
+    with make_site(concurrency=2) as site:
+        workers = {"new": site.worker.pid}
+        site.send(f"app.control.add_consumer('new', destination=[{site.worker_name!r}], reply=True, timeout=60)")
+        site.start_worker(first_on_path=[source])
+        workers["old"] = site.worker.pid
+        site.send(f"app.control.add_consumer('old', destination=[{site.worker_name!r}], reply=True, timeout=60)")
+        assert Path(site.store.get(f"adapter:{workers['old']}")).is_relative_to(source)
+
+        def send(key: str, queue: str) -> str:
+            options = f"queue={queue!r}, headers={{'tenant': {queue!r}}}, countdown=0.01, expires=3600"
+            return site.send(f"{task}.apply_async([{key!r}], {options})")
+
+        for first, second in permutations(workers):
+            with site.closed_gate(key := new_key()):
+                ids = [send(key, first)]
+                assert os.getpgid(site.wait_for(key, "began").pid) == workers[first]
+                ids.append(send(key, second))
+                event = until(lambda k=key: site.events(k, "began", "postponed")[1:], "the second task has its turn")[0]
+                assert (event.kind, os.getpgid(event.pid)) == ("postponed", workers[second])
+            assert [site.wait_for_result(task_id) for task_id in ids] == [key] * 2
+            assert site.runs(key) == ids
+        site.wait_until_free()
