@@ -72,8 +72,8 @@ def make_site(tmp_path, rabbitmq_url, node):
         exchange_type = exchange_type or ("topic" if queue_type == "quorum" else "direct")
         arguments = {"x-queue-type": queue_type, **dict(arguments)}
         endpoints = f"{node.endpoints.replace('tcp:', 'lessor:')}/{new_key()}"
-        # The broker delays a message by whole seconds, and Celery refuses 0. Every put-back takes 1 or 2 here.
-        options["constants"] = {"task.PUT_BACK_S": 2} if exchange_type == "topic" else {}
+        # The broker delays a message by whole seconds, and Celery refuses 0.
+        options.setdefault("constants", {"task.PUT_BACK_S": 1} if exchange_type == "topic" else {})
         with running_redis(tmp_path) as redis_url, lessor.connect(endpoints) as client:
             site = RabbitSite(tmp_path, redis_url, endpoints, client, **options)
             site.use_rabbitmq(
@@ -102,20 +102,21 @@ def test_the_main_cases(make_site, queue_type):
 
 
 def test_a_task_survives_repeated_delays_in_the_broker(make_site):
+    """A delay of 3 seconds takes two queues. RabbitMQ looks for a cycle as it moves a message on to the second."""
     folder, key = Path(sys.prefix, "old-celery", CELERY_WITH_X_DEATH), new_key()
     if not folder.is_dir():
         pytest.skip(f"Celery {CELERY_WITH_X_DEATH} is not installed; run `make old-celery`")
-    with make_site("quorum", first_on_path=[folder]) as site:
+    with make_site("quorum", first_on_path=[folder], constants={"task.PUT_BACK_S": 3}) as site:
         assert site.send("celery.__version__") == CELERY_WITH_X_DEATH
         with site.closed_gate(key):
             first = site.send(f"work.delay({key!r})")
             site.wait_for(key, "began")
             second = site.send(f"app.send_task('work', [{key!r}])")
-            site.wait_for(key, "postponed", 6)  # so that a delay recurs, and a growing routing key would be too long
+            site.wait_for(key, "postponed", 2)
         assert site.wait_for_result(second) == key
         assert site.runs(key) == [first, second]
         # A task's own retry follows a delay too, if the task has been put back.
-        assert site.wait_for_result(site.send(f"retry.apply_async([{key!r}, 1], countdown=1)")) == key
+        assert site.wait_for_result(site.send(f"retry.apply_async([{key!r}, 3], countdown=3)")) == key
         site.wait_until_free()
 
 

@@ -2,8 +2,14 @@
 
 import json
 import os
+from types import SimpleNamespace
 
 from kombu import Exchange, Queue
+
+from lessor.adapters.celery import task as _adapter
+
+# Without the jitter, a test knows which of the broker's delay queues a message passes through.
+_adapter.random = SimpleNamespace(uniform=lambda low, high: (low + high) / 2)
 
 _name = json.loads(os.environ["UNIQUE_TASKS"])["queue"]
 _chosen = json.loads(os.environ["UNIQUE_TASKS_RABBITMQ"])
