@@ -57,7 +57,7 @@ def measure(folder: str, environment: dict[str, str], numbers: range) -> float:
         store.config_set("appendonly", "no")  # Redis's default
         store.delete("times")
         subprocess.run(send, cwd=folder, env=environment, check=True)
-        with subprocess.Popen(work, cwd=folder, env=environment) as worker:
+        with subprocess.Popen(work, cwd=folder, env=environment, stdout=subprocess.DEVNULL) as worker:
             try:
                 while store.llen("times") < len(numbers):
                     if worker.poll() is not None:
