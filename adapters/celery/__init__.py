@@ -5,6 +5,8 @@
 reservation to the worker that has its message.
 `results.py` asks the result backend about a task that may have ended. `outage.py` spares a worker most of its attempts
 during an outage, and `contention.py` most of its waits behind a long run.
+`put_back.py` keeps a waiting task from being lost in the broker, and `time_limits.py` tells whether it can afford to
+wait in its worker.
 """
 
 from .task import Unique

@@ -9,6 +9,7 @@ from celery.app.routes import MapRoute
 
 from ...client.errors import BadRequest
 from .names import Scope, hash_options
+from .put_back import DEATH_HEADERS
 
 RESERVED_HEADER: Final = "lessor_reserved"
 
@@ -18,9 +19,10 @@ SCOPE_HEADER: Final = "lessor_scope"
 _IGNORED_HEADERS: Final = frozenset(
     {RESERVED_HEADER, SCOPE_HEADER, "celery_beat_task", "periodic_task_name"}
     | {"traceparent", "tracestate", "baggage", "b3", "newrelic", "uber-trace-id", "x-amzn-trace-id"}
+    | {"x-delivery-count"}
 )
-_IGNORED_PREFIXES: Final = ("sentry-", "x-b3-", "x-datadog-")
-"""The headers of this adapter, of beat and of tracing say nothing about the work. When in doubt, a header counts."""
+_IGNORED_PREFIXES: Final = ("sentry-", "x-b3-", "x-datadog-", *DEATH_HEADERS)
+"""The headers of this adapter, beat, tracing and RabbitMQ say nothing about the work. When in doubt, one counts."""
 
 _DESTINATION: Final = ("queue", "exchange", "routing_key")
 

@@ -861,19 +861,17 @@ def test_only_an_unacknowledged_copy_of_a_running_task_waits_for_it(
     assert (copies[0].result()[0], site.count()) == (state, int(state == "RETRY"))
 
 
-@pytest.mark.parametrize(("holder", "is_alive"), [("own", False), ("another", True)])
-def test_a_copy_is_put_back_if_its_first_run_is_dead_or_the_lock_has_another_holder(
-    site, monkeypatch, holder, is_alive
-):
+@pytest.mark.parametrize("is_alive", [False, True])
+def test_a_copy_is_put_back_if_the_lock_has_another_holder(site, monkeypatch, is_alive):
     site.define(acks_late=True).apply_async(("north",), task_id="own")
     monkeypatch.setattr(reservations, "_is_alive", lambda _: is_alive)
-    with site.client.lock((*site.client.leases()[0].path[:3], "running"), holder=holder):
+    with site.client.lock((*site.client.leases()[0].path[:3], "running"), holder="another"):
         assert site.deliver(redelivered=True)[0] == "RETRY"
 
 
 def test_a_copy_pauses_between_attempts_at_a_lock_that_nobody_holds(site, monkeypatch):
     monkeypatch.setattr(reservations, "time", Mock(wraps=time, sleep=Mock()))
-    assert reservations.wait_for_own_run(Call("export", "0", "0"), "own", has_waited=True)
+    assert reservations.wait_for_own_run(Call("export", "0", "0"), "own", has_waited=True, even_if_dead=False)
     reservations.time.sleep.assert_called_once()
 
 

@@ -438,8 +438,9 @@ def test_a_redelivered_copy_does_the_work_if_the_first_run_is_killed(site, key):
         site.send(f"redeliver({task_id!r})")
         site.wait_for(key, "polled")
         os.kill(first.pid, signal.SIGKILL)
-        assert site.wait_for(key, "postponed").id == task_id  # instead of taking up a process for the whole TTL
-        (lock,) = [view for view in site.leases(task_id) if not view.detached]
+        (lock,) = until(lambda: [view for view in site.leases(task_id) if seems_dead(view)], "the service notices")
+        site.wait_for(key, "polled", len(site.events(key, "polled")) + 2)
+        assert site.events(key, "postponed") == []
         site.client.break_lease(lock.token, "instead of waiting for its TTL")
     until(lambda: (site.read_outcome(task_id) or {}).get("result") == key, "the copy succeeds")
     site.wait_until_free(task_id)
