@@ -584,8 +584,8 @@ class _LockedTransaction(Generic[L]):
             return  # releasing a savepoint has committed, as it does if sqlite3 had not issued BEGIN before it
         if self.is_abandoned:
             raise LockMisused(
-                "this transaction was rolled back, because a function under once locked it and left it open, and so is "
-                "not marked as done; begin and commit the transaction inside that function"
+                "this transaction was rolled back, because a function under once or until_success locked it and left "
+                "it open, and so is not marked as done; begin and commit the transaction inside that function"
             )
         _check_own_leases(self.fences[0].leases)
         for fences in self.fences:

@@ -5,7 +5,7 @@
 - Membership: `party.py`, `group.py`, and `announcement.py` for a member that joins again after an outage.
 - Waiting for others: `barrier.py` and `gate.py`.
 - Jobs: `singleton.py` and `workers.py`. `markers.py` marks the start of a singleton's run, and `job_recorder.py` stores
-  its outcome, which `recorded_call.py` derives from the function's.
+  its outcome, which `recorded_call.py` derives from the function's. `success.py` implements `until_success`.
 - Their helpers: `watching.py` waits for events, `observation.py` iterates over changes, and `monitor.py` runs a task
   beside a block. `base.py` makes a pickled recipe take its sender's settings along.
 """
