@@ -5,6 +5,7 @@ import inspect
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, closing
 from contextvars import copy_context
+from functools import partial
 
 import pytest
 import sqlalchemy
@@ -71,11 +72,17 @@ class Program:
         return await self.enter(self.session_class(bind or self.engine, **options))
 
     def once(self, work, *, shield=False, **options):
+        make = partial(lessor.aio.once, shield=shield) if self.is_async else lessor.once
+        return self._decorate(make(lambda: "pay", keep=600, timeout=60, **options), work)
+
+    def job(self, work):
+        api = lessor.aio if self.is_async else lessor
+        return self._decorate(api.singleton(lambda: "pay", every="365d", until_success=True), work)
+
+    def _decorate(self, decorator, work):
         if self.is_async:
-            return lessor.aio.once(lambda: "pay", keep=600, timeout=60, shield=shield, **options)(work)
-        blocking = lessor.once(lambda: "pay", keep=600, timeout=60, **options)(
-            lambda *args, **kwargs: self._finish(work(*args, **kwargs))
-        )
+            return decorator(work)
+        blocking = decorator(lambda *args, **kwargs: self._finish(work(*args, **kwargs)))
         return lambda *args, **kwargs: done(blocking(*args, **kwargs))
 
 
@@ -107,6 +114,22 @@ def test_a_session_inside_begin_is_refused_before_the_work(site, program, how):
         await done(session.commit())
         assert site.database.balance() == 0
         assert await pay(argument) == "paid"
+
+    program.run(main)
+    assert site.database.balance() == 10
+
+
+@on_all
+def test_a_job_with_until_success_refuses_the_same_transactions(site, program):
+    async def main():
+        pay, session = program.job(deposit), await program.open()
+        await done(session.begin())
+        with pytest.raises(lessor.LockMisused, match="inside begin"):
+            await pay(target=session)
+        await done(session.commit())
+        with pytest.raises(lessor.LockMisused, match="still open"):
+            await pay(await program.open(), commits=False)
+        assert [await pay(session), await pay(session)] == ["paid", lessor.SKIPPED]
 
     program.run(main)
     assert site.database.balance() == 10

@@ -22,7 +22,7 @@ IGNORED = {
     "ls": {"search", "held-by", "limit", "marks", "work"},  # a leftover variable would hide leases
     "break": {"marks", "below"},  # a variable must not widen what it clears
     # A nested `lessor lock` would inherit them, and skip its command or some names, or be recorded as a job.
-    "lock": {"every", "any", "overdue-after"},
+    "lock": {"every", "until-success", "any", "overdue-after"},
     "register ls": {"search"},
     "restore": {"data"},  # the image sets LESSOR_DATA, and replacing its contents must be asked for
 }

@@ -42,6 +42,10 @@ def work_together(first, second, name):
     assert second.once((name, "event"), keep="1d", replay=True)(lambda: "second")() == "first"
     with first.rate_limit((name, "api"), 1, per="1d"), pytest.raises(TimeoutError):
         second.rate_limit((name, "api"), 1, per="1d", timeout=0).__enter__()
+    for one, other, job in ((first, second, f"{name} x"), (second, first, f"{name} y")):
+        if isinstance(one, lessor.Client):  # any release honors the mark of a success
+            assert one.singleton(job, every="365d", until_success=True)(lambda: "ran")() == "ran"
+            assert other.singleton(job, every="365d")(lambda: "ran")() == lessor.SKIPPED
     pool_names = [f"{name} a", f"{name} b"]
     with first.lock_any(pool_names) as one, second.lock_any(pool_names) as other:
         assert {one.name, other.name} == set(pool_names)

@@ -15,7 +15,7 @@ from .markers import make_mark_claim, read_wall_ms
 R = TypeVar("R")
 
 
-async def run_to_success(call: "partial[Awaitable[R]]", lease: Lease) -> R:
+async def run_to_success(call: partial[Awaitable[R]], lease: Lease) -> R:
     """Call a job's function, and raise unless its work is done and committed."""
     try:
         async with TransactionWatch():

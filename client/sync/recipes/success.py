@@ -1,7 +1,7 @@
 # Generated from client/aio/recipes/success.py by tools/make_blocking.py: edit that file, then run `make format`.
 """`until_success`: decides whether the run of a job has succeeded, and then marks its period."""
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import TypeVar
 
@@ -16,7 +16,7 @@ from .markers import make_mark_claim, read_wall_ms
 R = TypeVar("R")
 
 
-def run_to_success(call: "partial[Awaitable[R]]", lease: Lease) -> R:
+def run_to_success(call: partial[R], lease: Lease) -> R:
     """Call a job's function, and raise unless its work is done and committed."""
     try:
         with TransactionWatch():

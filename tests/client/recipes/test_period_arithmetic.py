@@ -5,6 +5,7 @@ from itertools import product
 import pytest
 
 from lessor.client.shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, SKEW_MS_MAX, describe_period, find_period
+from lessor.client.shared.recipes import Deadline
 from lessor.core import limits
 
 HOUR_MS = 3_600_000
@@ -48,5 +49,7 @@ def test_a_clock_that_is_set_during_a_call_gives_valid_durations(calls, rng):
         period = find_period(length, called)
         for now in (0, period.start_ms - 1, called, period.end_ms, rng.randrange(WALL_MS_MAX), WALL_MS_MAX):
             assert limits.TTL_MS_MIN <= period.mark_ms(now) <= min(2 * length, limits.MARK_MS_MAX)
-            assert 0 < 1000 * period.limit_wait(None, now) <= limits.TTL_MS_MAX
+            deadline = Deadline(lambda: 0, None)
+            deadline.limit(period.limit_wait(None, now))
+            assert 0 < 1000 * deadline.plan_wait()[0] <= limits.WAIT_MS_MAX
             assert period.limit_wait(0, now) == 0
