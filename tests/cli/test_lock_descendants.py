@@ -188,7 +188,9 @@ class Scene:
         monkeypatch.setattr(supervisor, "_now", lambda: self.now)
 
     def run(self: Any) -> int:
-        options = argparse.Namespace(command_line=["work"], resources=[], pool_count=0, max_hold=None, grace=5.0)
+        options = argparse.Namespace(
+            until_success=False, command_line=["work"], resources=[], pool_count=0, max_hold=None, grace=5.0
+        )
         return supervisor.run_under_lease(self, options, self)
 
     def remaining(self) -> float:

@@ -70,8 +70,8 @@ def call_command(client, work, **options):
         for module in (command, recording):
             patch.setattr(module, "run_under_lease", run_under_lease)
         code = run_command(["lock", "job", *flags, *address(client), "--", "true"])
-    if code in (1, 122):
-        raise ZeroDivisionError if code == 1 else lessor.LeaseLost("lost")
+    if error := {1: ZeroDivisionError(), 121: lessor.ServiceBusy("busy"), 122: lessor.LeaseLost("lost")}.get(code):
+        raise error
     return {0: results, 120: [SKIPPED]}[code][0]
 
 
@@ -218,6 +218,14 @@ def test_a_run_that_has_lost_its_lease_does_not_count(call, client):
     with pytest.raises(lessor.LeaseLost):
         call(outlast_lease, ttl=3, max_hold=1)
     assert call(succeed) is True
+
+
+def test_a_quota_without_room_for_the_mark_is_an_error_before_the_work(call, client):
+    client.create_namespace(client.namespace, claims_max=1)
+    work = Mock()
+    with pytest.raises(lessor.ServiceBusy):
+        call(work)
+    work.assert_not_called()
 
 
 def test_show_and_the_record_agree_on_a_success(call, client, capfd):
