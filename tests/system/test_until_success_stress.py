@@ -19,7 +19,7 @@ from ..support.waiting import until
 pytestmark = pytest.mark.deep
 
 HOST = Path(__file__).parent / "programs/job_host.py"
-PERIOD_S, PERIODS = 20, 6
+PERIOD_S, PERIODS = 30, 5
 APIS = ("blocking", "asyncio", "command") * 2
 
 
@@ -33,6 +33,7 @@ def run_period(cluster, folder, start_s, chance):
     fates = ["fail", "die", "exit", *chance.choices(["fail", "succeed", "die when done"], k=2), "succeed"]
     period = start_s // PERIOD_S
     arguments = [cluster.endpoints, str(folder / "notes"), str(PERIOD_S), str(period)]
+    until(lambda: time.time() >= start_s, "the period begins")
     hosts = [subprocess.Popen([sys.executable, HOST, *arguments, *each]) for each in zip(apis, fates, strict=True)]
     try:
         count = chance.randint(1, 3)
@@ -59,7 +60,7 @@ def test_each_period_succeeds_and_no_runs_overlap(tmp_path):
     chance = random.Random(seed := random.getrandbits(32))
     with Cluster(3, processes=True) as cluster:
         for _ in range(PERIODS):
-            run_period(cluster, tmp_path, (int(time.time() + 2) // PERIOD_S + 1) * PERIOD_S, chance)
+            run_period(cluster, tmp_path, (int(time.time()) // PERIOD_S + 1) * PERIOD_S, chance)
     notes = read_notes(tmp_path)
     print(seed, Counter(note["what"] for note in notes), *notes, sep="\n")
 

@@ -269,12 +269,12 @@ def test_the_command_refuses_what_cannot_work(client, capfd, flags, named):
 
 
 CLEAN_SHUTDOWN = """
-import signal, sys
+import select, signal, sys
 for number in (signal.SIGTERM, signal.SIGINT):
     signal.signal(number, lambda *_: sys.exit(0))
 print("working", file=sys.stderr, flush=True)
 while True:
-    __import__("time").sleep(0.1)
+    select.select([], [], [], 0.1)
 """
 
 

@@ -1,4 +1,4 @@
-"""Calls a job with `until_success` once, when the given period begins, and notes what happens."""
+"""Calls a job with `until_success` once in the given period, and notes what happens."""
 
 import asyncio
 import json
@@ -24,14 +24,14 @@ def note(what, token=0, is_held=lambda: True):
 
 def work(token, is_held=lambda: True):
     note("began", token, is_held)
-    time.sleep(0.3)
+    sum(range(10_000_000))
     note("finished" if fate in ("succeed", "die when done") else "stopped", token, is_held)
     if fate.startswith("die"):
         os.killpg(host, signal.SIGKILL)
     if fate == "exit":  # as in a deploy
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
         os.kill(host, signal.SIGTERM)
-        time.sleep(60)
+        signal.pause()
     if fate == "fail":
         sys.exit(1)
     return "succeeded"
@@ -60,11 +60,10 @@ def call_command():
     return {0: "succeeded", 120: lessor.SKIPPED, 122: "lost"}.get(code, "failed")
 
 
-if token := os.environ.get("LESSOR_LOCK_TOKEN"):
-    work(int(token))
+if host != os.getpid():  # the command of `lessor lock`
+    work(int(os.environ["LESSOR_LOCK_TOKEN"]))
     sys.exit()
 os.setpgrp()
-time.sleep(max(0, int(period) * int(length) + 0.05 + 0.2 * (fate == "succeed") - time.time()))
 if time.time() > (int(period) + 0.5) * int(length):  # after a stall, the call could fall into the next period
     sys.exit()
 note("called")
