@@ -104,9 +104,27 @@ def test_a_duplicate_during_a_countdown_is_not_sent(site, key):
     with site.closed_gate(key):
         task_id = site.send(f"work.apply_async([{key!r}], countdown=1)")
         site.wait_for_receipt(task_id)
-        assert site.send(f"work.delay({key!r})") == task_id
+        assert site.send(f"work.apply_async([{key!r}], countdown=1)") == task_id
     assert site.wait_for_result(task_id) == key
     assert site.runs(key) == [task_id]
+
+
+def test_each_tenant_has_its_own_task_also_after_it_has_been_put_back(site, key):
+    calls = [f"work.apply_async([{key!r}], headers={{'tenant': {tenant!r}}})" for tenant in ("acme", "globex")]
+    with site.closed_gate(key):
+        ids = [site.send(call) for call in calls]
+        site.wait_for(key, "postponed", 2)
+        assert [site.send(call) for call in calls] == ids
+    assert [site.wait_for_result(task_id) for task_id in ids] == [key] * 2
+    assert sorted(site.runs(key)) == sorted(set(ids))
+
+
+def test_the_run_of_a_task_from_send_task_drops_a_duplicate(site, key):
+    with site.closed_gate(key):
+        task_id = site.send(f"app.send_task('work', [{key!r}])")
+        site.wait_for(key, "began")
+        assert site.send(f"work.delay({key!r})") == task_id
+    assert site.wait_for_result(task_id) == key
 
 
 def test_a_duplicate_during_a_run_gets_the_result_of_that_run(site, key):
@@ -270,7 +288,7 @@ def test_a_revoked_task_keeps_its_name_until_a_worker_discards_it(site, key):
     task_id = site.send(f"work.apply_async([{key!r}], queue='parked-{key}')")
     assert site.send(f"app.control.revoke({task_id!r}, destination=[{site.worker_name!r}], reply=True, timeout=60)")
     site.send(f"work.AsyncResult({task_id!r}).forget()")  # newer versions of Celery record it as revoked at once
-    assert site.send(f"work.delay({key!r})") == task_id
+    assert site.send(f"work.apply_async([{key!r}], queue='parked-{key}')") == task_id
     site.store.rpoplpush(f"parked-{key}", site.queue)
     check_runs_again(site, "work", key, task_id)
     assert task_id not in site.runs(key)
@@ -280,9 +298,10 @@ def test_a_queued_task_that_the_backend_knows_as_revoked_drops_no_call(site, key
     task_id = site.send(f"work.apply_async([{key!r}], queue='parked-{key}')")
     assert site.send(f"app.control.revoke({task_id!r}, destination=[{site.worker_name!r}], reply=True, timeout=60)")
     site.wait_for_result(task_id, "REVOKED")
-    later = site.send(f"work.delay({key!r})")
+    later = site.send(f"work.apply_async([{key!r}], queue='parked-{key}')")
+    for _ in (task_id, later):
+        assert site.store.rpoplpush(f"parked-{key}", site.queue)
     assert site.wait_for_result(later) == key
-    site.store.rpoplpush(f"parked-{key}", site.queue)
     site.wait_until_free(task_id, later)
     assert site.runs(key) == [later]
 
@@ -329,6 +348,46 @@ def test_a_killed_worker_frees_the_names_of_its_running_and_its_prefetched_task(
         site.start_worker()
         check_runs_again(site, "brief", key, prefetched)
         check_runs_again(site, "work", key, running)
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
+def test_a_task_that_a_killed_worker_had_prefetched_drops_no_calls(make_site, key, pool):
+    with make_site(ttl_s=SHORT_TTL_S, concurrency=1, pool=pool) as site:
+        with site.closed_gate(busy := new_key()):
+            site.send(f"work.delay({busy!r})")
+            site.wait_for(busy, "began")
+            call = f"work.apply_async([{key!r}], countdown=0.1)"  # gevent would otherwise block in its full pool
+            prefetched = site.send(call)
+            worker = site.wait_for_signature(prefetched)
+            until(lambda: site.client.describe(worker)[0].held_for > SHORT_TTL_S, "the worker renews its lease")
+            assert site.send(call) == prefetched
+            site.kill(site.worker)
+        until(lambda: not site.client.describe(worker), "the worker's lease expires")
+        later = site.send(call)
+        assert (later != prefetched, site.send(call)) == (True, later)
+        site.start_worker()
+        assert site.wait_for_result(later) == key
+
+
+def test_a_task_that_a_worker_returns_at_its_shutdown_still_drops_calls_and_is_signed_again(make_site, key):
+    with make_site(ttl_s=SHORT_TTL_S) as site:
+        task_id = site.send(call := f"work.apply_async([{key!r}], countdown=600)")
+        worker = site.wait_for_signature(task_id)
+        site.worker.terminate()
+        until(lambda: site.worker.poll() is not None, "the worker exits")
+        (lease,) = site.client.describe(worker)
+        assert (lease.expires_in > 3000, site.send(call)) == (True, task_id)
+        site.start_worker()
+        site.wait_for_signature(task_id, other_than=worker)
+
+
+def test_a_worker_that_has_lost_its_name_takes_it_again(make_site, key):
+    with make_site() as site:
+        task_id = site.send(call := f"work.apply_async([{key!r}], countdown=600)")
+        (lease,) = site.client.describe(worker := site.wait_for_signature(task_id))
+        site.client.break_lease(lease.token, "instead of an outage")
+        until(lambda: [view for view in site.client.describe(worker) if view.token > lease.token], "it has a new lease")
+        assert site.send(call) == task_id
 
 
 def test_a_call_just_after_a_kill_is_sent_and_runs(site, key):
@@ -379,8 +438,9 @@ def test_a_redelivered_copy_does_the_work_if_the_first_run_is_killed(site, key):
         site.send(f"redeliver({task_id!r})")
         site.wait_for(key, "polled")
         os.kill(first.pid, signal.SIGKILL)
-        assert site.wait_for(key, "postponed").id == task_id  # instead of taking up a process for the whole TTL
-        (lock,) = [view for view in site.leases(task_id) if not view.detached]
+        (lock,) = until(lambda: [view for view in site.leases(task_id) if seems_dead(view)], "the service notices")
+        site.wait_for(key, "polled", len(site.events(key, "polled")) + 2)
+        assert site.events(key, "postponed") == []
         site.client.break_lease(lock.token, "instead of waiting for its TTL")
     until(lambda: (site.read_outcome(task_id) or {}).get("result") == key, "the copy succeeds")
     site.wait_until_free(task_id)
@@ -413,6 +473,8 @@ def check_main_cases(site: Site) -> None:
     test_24_equal_calls_at_once_get_one_id_and_one_run(site, new_key())
     test_arguments_are_equal_by_position_by_keyword_and_by_default(site, new_key())
     test_a_duplicate_during_a_run_gets_the_result_of_that_run(site, new_key())
+    test_each_tenant_has_its_own_task_also_after_it_has_been_put_back(site, new_key())
+    test_the_run_of_a_task_from_send_task_drops_a_duplicate(site, new_key())
     test_a_retry_runs(site, new_key(), "retry")
     test_a_retry_runs(site, new_key(), "autoretry")
     test_a_task_queues_its_own_successor(site, new_key())
