@@ -133,10 +133,11 @@ def test_a_killed_development_server_restarts_with_its_lease(start):
     with reserve_base_port() as port, lessor.connect(f"127.0.0.1:{port}") as client:
         command = (LESSOR, "serve", "--dev", "--port", str(port), "--data", "data")
         server = start(*command)
+        read_until(server.stdout, "$env:LESSOR_ENDPOINTS")
         lease = client.acquire("job", ttl=300)
         server.kill()
         server.communicate(timeout=WAIT_S)
-        start(*command)
+        read_until(start(*command).stdout, "$env:LESSOR_ENDPOINTS")
         lease.renew()
         assert [view.token for view in client.leases()] == [lease.token]
 
