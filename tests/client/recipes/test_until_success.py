@@ -13,6 +13,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 import lessor
+import lessor.recipes.aio
 from lessor.cli.app import main as run_command
 from lessor.cli.commands.lock import command, recording
 from lessor.client.aio.connection import AsyncConnection
@@ -25,7 +26,7 @@ from lessor.testing import Cluster
 from ...cli.commands import finish, lessor_process, read_until, run_main
 from ...support.children import default_signal_handling
 from ...support.waiting import until
-from .test_periods import HOUR_MS, client, endpoints, wall  # noqa: F401 - fixtures
+from .test_periods import HOUR_MS, aio_markers, client, endpoints, markers, wall  # noqa: F401 - fixtures
 
 # ruff: noqa: F811 - the fixtures
 
@@ -148,10 +149,9 @@ def test_a_call_that_has_waited_for_a_success_is_skipped(call, client, backgroun
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("long_grace_periods")
-def test_the_wait_ends_with_the_period(call, client, wall):
+def test_the_wait_ends_with_the_period(call, client):
     client.acquire("job", ttl=600)
-    wall.ms += HOUR_MS - 1
-    assert call(fail) is SKIPPED
+    assert call(fail, every="100ms") is SKIPPED
 
 
 @pytest.mark.slow
@@ -180,15 +180,55 @@ def test_a_run_counts_for_the_period_of_its_call(call, wall):
     assert call(fail) is SKIPPED
 
 
-def test_an_early_call_waits_however_recent_the_success(call, client, wall, monkeypatch):
+@pytest.fixture
+def sleep_at_once(wall, monkeypatch):
     def sleep(seconds):
         wall.ms += round(1000 * seconds)
 
     monkeypatch.setattr(BlockingConnection, "sleep", Mock(side_effect=sleep))
     monkeypatch.setattr(AsyncConnection, "sleep", AsyncMock(side_effect=sleep))
+
+
+@pytest.mark.usefixtures("sleep_at_once")
+def test_an_early_call_waits_however_recent_the_success(call, client, wall):
     wall.ms += HOUR_MS - 2000
     assert [call(succeed), call(succeed), call(fail)] == [True, True, SKIPPED]
     assert len(list_marks(client)) == 2
+
+
+@pytest.mark.usefixtures("sleep_at_once")
+@pytest.mark.parametrize("overrun_ms", [0, 60_000])
+def test_an_early_call_that_finds_a_run_at_work_runs_in_the_next_period(call, client, wall, background, overrun_ms):
+    def work():
+        started.set()
+        may_end.wait()
+        wall.ms += overrun_ms
+
+    started, may_end = threading.Event(), threading.Event()
+    first = background(partial(call_blocking, client, work, every="1h", ttl=600, until_success=True))
+    assert started.wait(60)
+    wall.ms += HOUR_MS - 5000
+    when_queued(client, may_end.set)
+    assert [call(succeed), first.result(60), call(fail)] == [True, None, SKIPPED]
+    assert len(list_marks(client)) == 2
+
+
+def test_a_call_that_loses_its_lease_before_its_start_waits_again(call, client, monkeypatch):
+    def lose_once(lease):
+        if not lost:
+            lost.append(lease.token)
+            client.release(lease.token)
+            lease._connection.run_soon(partial(lease._connection.protocol.renew, lease._record, None, on_done=Mock()))
+            until(lambda: not lease.held, "the holder learns of the loss")
+        return []
+
+    lost = []
+    monkeypatch.setattr("lessor.cli.commands.lock.acquire._find_name_hints", lambda *given: lose_once(given[-1]))
+    monkeypatch.setattr(markers, "_check_room_for_marks", lambda *_: lost or lose_once(lessor.recipes.job_lease()))
+    monkeypatch.setattr(
+        aio_markers, "_check_room_for_marks", lambda *_: asyncio.to_thread(lose_once, lessor.recipes.aio.job_lease())
+    )
+    assert call(lambda: client.describe("job")[0].token > lost[0]) is True
 
 
 def test_min_hold_spaces_the_attempts(call, client, monkeypatch):
