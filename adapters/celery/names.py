@@ -25,7 +25,7 @@ class Scope(NamedTuple):
     """What decides, besides the arguments, whether a call is a duplicate. It is empty without options or headers.
 
     Attributes:
-        place: the hash of its headers, its queue and its expiry.
+        place: the hash of its headers, its queue, its expiry and its `ignore_result`.
         due: the hash of its `countdown` or `eta`.
     """
 

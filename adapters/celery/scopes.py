@@ -14,7 +14,8 @@ from .put_back import DEATH_HEADERS
 RESERVED_HEADER: Final = "lessor_reserved"
 
 SCOPE_HEADER: Final = "lessor_scope"
-"""A worker could not compute a call's scope, because it gets further headers and no `countdown`."""
+"""A worker could not compute a call's scope, because it gets further headers and no `countdown`. The header also names
+its task, which may pass all its headers on to another."""
 
 _IGNORED_HEADERS: Final = frozenset(
     {RESERVED_HEADER, SCOPE_HEADER, "celery_beat_task", "periodic_task_name"}
@@ -48,6 +49,8 @@ def compute_scope(task: Any, options: Mapping[str, Any], routed: Mapping[str, An
         place["destination"] = destination
     if (expires := options.get("expires", task.expires)) != task.expires:
         place["expires"] = _normalize_time(expires)
+    if options.get("ignore_result", task.ignore_result) != task.ignore_result:  # or a duplicate's `get` would hang
+        place["ignore_result"] = options["ignore_result"]
     due = options.get("countdown") or options.get("eta")
     return Scope(_hash(task, place), _hash(task, {"due": _normalize_time(due)} if due else {}))
 
@@ -57,17 +60,18 @@ def read_scope(task: Any) -> Scope:
     request = task.request
     headers = request.headers or {}  # with Sentry, these lack ours; with Celery's first protocol, only these have them
     if text := request.get(SCOPE_HEADER) or headers.get(SCOPE_HEADER):
-        place, _, due = str(text).partition("/")
-        return Scope(place, due)
-    if request.get(RESERVED_HEADER, headers.get(RESERVED_HEADER)) is not None:  # from a sender of 0.14.0
+        match str(text).split("/", 2):
+            case [place, due, task_id] if task_id == str(request.id):
+                return Scope(place, due)
+    elif request.get(RESERVED_HEADER, headers.get(RESERVED_HEADER)) is not None:  # from a sender of 0.14.0
         return Scope()
     # From `send_task`. If it is a tenant's, its run must not swallow a call without that header.
     found = _select_headers(task, {"headers": headers})
     return Scope(_hash(task, {"headers": found} if found else {}))
 
 
-def add_scope(headers: Mapping[str, Any] | None, scope: Scope) -> dict[str, Any]:
-    return {**(headers or {}), SCOPE_HEADER: f"{scope.place}/{scope.due}"}
+def add_scope(headers: Mapping[str, Any] | None, scope: Scope, task_id: object) -> dict[str, Any]:
+    return {**(headers or {}), SCOPE_HEADER: f"{scope.place}/{scope.due}/{task_id}"}
 
 
 def _select_headers(task: Any, options: Mapping[str, Any]) -> dict[str, Any]:

@@ -446,6 +446,7 @@ SCOPES = [
     {"expires": HOUR},
     {"expires": 2 * HOUR},
     {"expires": TOMORROW},
+    {"ignore_result": True},
 ]
 ACME = {"headers": {"tenant": "acme"}}
 
@@ -464,7 +465,7 @@ def test_a_call_is_a_duplicate_only_with_the_same_headers_queue_and_times(site, 
 @pytest.mark.parametrize(
     ("one", "other"),
     [
-        ({}, {"countdown": 0, "eta": None, "expires": None, "headers": {}, "queue": None}),
+        ({}, {"countdown": 0, "eta": None, "expires": None, "headers": {}, "queue": None, "ignore_result": False}),
         ({}, {"headers": {"celery_beat_task": True, "periodic_task_name": "nightly"}}),
         ({}, {"headers": {"traceparent": "1", "baggage": "2", "X-B3-TraceId": "3", "headers": {"sentry-trace": "4"}}}),
         ({"headers": {"request_id": 1}}, {"headers": {"request_id": 2, "headers": {"request_id": 2}}}),
@@ -610,6 +611,43 @@ def test_a_task_whose_successor_has_other_options_keeps_one_chain(site, unique_u
 
 
 @each_until
+@pytest.mark.parametrize("unique_on", [None, ["store"]])
+@pytest.mark.parametrize(("outside", "own"), [({"expires": HOUR}, {}), ({}, {"expires": HOUR})])
+def test_the_calls_of_a_watchdog_keep_one_chain(site, unique_until, unique_on, outside, own):
+    def export(store, pages=1):
+        send(task, countdown=60, **own)
+
+    task = site.define(export, unique_until=unique_until, unique_on=unique_on)
+    for _ in range(3):
+        send(task, **outside)
+        for message in [site.take() for _ in range(site.count())]:
+            site.deliver(message)
+    assert site.count() == 1
+
+
+@each_until
+def test_a_successor_with_other_arguments_does_not_join_another_chain(site, unique_until):
+    def export(store, page):
+        return task.delay(store, page + 1).id
+
+    task = site.define(export, unique_until=unique_until, unique_on=["store"])
+    task.apply_async(("north", 1), expires=HOUR)
+    other = task.delay("north", 7)
+    assert site.deliver()[1] != other.id
+
+
+def test_a_task_that_passes_on_its_headers_does_not_pass_on_its_scope(site):
+    def export(self, store):
+        if self.request.headers["tenant"] == "acme":
+            return site.app.send_task("export", (store,), headers=self.request.headers | {"tenant": "globex"}).id
+        return elsewhere(lambda: send(task, **ACME))
+
+    task = site.define(export, bind=True)
+    send(task, **ACME)
+    assert site.deliver()[1] != site.deliver()[1]
+
+
+@each_until
 def test_two_successors_for_another_tenant_that_are_due_at_different_times_are_both_sent(site, unique_until):
     def call(task):
         return len({send(task, countdown=seconds, **ACME) for seconds in (60, HOUR, 60)})
@@ -627,14 +665,16 @@ def test_a_base_class_does_not_take_a_duplicate_for_a_failure(site):
     assert send(task) == send(task)
 
 
-def test_what_a_later_base_class_puts_off_is_sent_without_a_reservation(site):
+def test_what_a_later_base_class_puts_off_is_sent_without_a_reservation(site, caplog):
     class Deferred(celery.Task):
         def apply_async(self, *args, **options):
             sends.append(functools.partial(super().apply_async, *args, **options))
 
     task, sends = site.define(base=type("Base", (Unique, Deferred), {})), []
+    forget_warnings()
     task.delay("north"), task.delay("north")
     assert (len({each().id for each in sends}), site.holders()) == (2, [])
+    assert caplog.text.count("list that class before Unique") == 1
 
 
 # --- names and mistakes ----------------------------------------------------------------------------------------------
