@@ -21,6 +21,7 @@ from ..containers.work import DECODING_COST, EXPANSION_COST, PATH_COST, ROW_COST
 from ..quotas.size import FRAME_BYTES
 from ..records import StateHeader
 from .recent_reads import RecentReads, Span
+from .watched_names import WatchedNames
 
 
 def revision_before(item: EventOrRun) -> int:
@@ -97,7 +98,7 @@ class PageBuilder:
         if self.is_full():
             return
         query = self.query
-        for event in events:  # every watch reads every event, so one that does not match must cost little
+        for event in events:  # a reader may see every event, so one that does not match must cost little
             if event.revision > last:
                 break
             if event.revision <= self.cursor:
@@ -130,11 +131,12 @@ class History:
     A run counts as the events that it stands for, so the oldest run may be retained only in part.
     """
 
-    __slots__ = ("_items", "_recent_reads", "archive_reads", "archived_upto")
+    __slots__ = ("_items", "_recent_reads", "_watched", "archive_reads", "archived_upto")
 
     def __init__(self) -> None:
         self._items: deque[EventOrRun] = deque()
         self._recent_reads = RecentReads()
+        self._watched = WatchedNames()
         self.archived_upto: int | None = None
         """The last revision written to the archive, if there is one. Later events stay here, however many there are."""
         self.archive_reads: list[ArchiveRead] = []
@@ -153,6 +155,8 @@ class History:
     def add(self, items: Sequence[EventOrRun]) -> None:
         if items:
             self._items.extend(items)
+            if self._watched.notes:
+                self._watched.add(items)
             evicted_upto = self._evictable_upto(items[-1].revision)
             while self._items[0].revision <= evicted_upto:
                 self._items.popleft()
@@ -161,6 +165,7 @@ class History:
         """Replace the history with the longest contiguous suffix of `items` that ends at `revision`."""
         self._items.clear()
         self._recent_reads = RecentReads()
+        self._watched = WatchedNames()
         evicted_upto = revision - limits.EVENTS_RETAINED
         for item in reversed(items):
             if item.revision != revision or revision <= evicted_upto:
@@ -188,9 +193,25 @@ class History:
         return self._items[-1].revision - len(self) if self._items else if_empty
 
     def read_recent(self, page: PageBuilder) -> None:
-        """Begin the page with what earlier reads of the same name have found."""
+        """Begin the page with what earlier reads of the same name have found, and with the events noted since."""
+        self._read_noted(page)
         if (span := self._recent_reads.find(page.query, page.cursor)) is not None:
             page.scan(span.events, min(span.last, page.cursor + page.revisions_left))
+            self._read_noted(page)
+
+    def _read_noted(self, page: PageBuilder) -> None:
+        """Look only at the events that concern a watched name, for as long as they are in memory."""
+        if (revisions := self._watched.find(page.query, page.cursor)) is None:
+            return
+        for revision in revisions:
+            page.scan((), revision - 1)
+            if revision <= self._evicted_upto(revision) or page.is_full():
+                return
+            item = self._items[self._find_after(revision - 1)]
+            if isinstance(item, RenewalRun):
+                page.meter.work += EXPANSION_COST * item.count
+            page.scan(item.expand(revision - 1) if isinstance(item, RenewalRun) else [item], revision)
+        page.scan((), self._items[-1].revision)
 
     def read_archive(self, page: PageBuilder) -> Sliced[None]:
         """Fill the page with events that are no longer in memory. More of them may be evicted at each yield."""
@@ -232,8 +253,10 @@ class History:
         if page.revisions_left > 0:
             page.skip_gap(self._evicted_upto(latest - in_batch))
         last = page.cursor + page.revisions_left
-        if self._items:
+        if self._items and page.cursor < self._items[-1].revision:
             page.scan(self._iter_events(page, last), min(self._items[-1].revision, last))
+        if self._items and page.query.namespace and page.query.after <= latest:  # not if it only asks for the revision
+            self._watched.watch(page.query, self._items[-1].revision)
         self._recent_reads.add(page.query, page.span)
         return page.build(latest)
 

@@ -43,12 +43,12 @@ def test_an_event_that_does_not_match_costs_two_calls() -> None:
     assert count_calls(lambda: read(history, watch("plan", 1), 1_000)) < 2_100
 
 
-def test_a_second_watcher_examines_only_the_matches_and_the_new_events() -> None:
+def test_a_second_watcher_examines_only_the_matches() -> None:
     history = make_history(1_000, {200, 700})
     assert read(history, watch("plan", 1), 1_000)[1] == 999 + 2 * ROW_COST
     history.add([make_event(1_001, "other")])
     page, work = read(history, watch("plan", 300), 1_001)
-    assert ([event.revision for event in page.events], page.cursor, work) == ([700], 1_001, 2 + ROW_COST)
+    assert ([event.revision for event in page.events], page.cursor, work) == ([700], 1_001, 1 + ROW_COST)
 
 
 def test_only_so_many_names_and_events_are_remembered() -> None:

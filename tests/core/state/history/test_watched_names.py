@@ -1,0 +1,67 @@
+"""The poll of a watch costs the same however many events other names have had, and however many names are watched."""
+
+from random import Random
+
+import pytest
+from cbor2 import dumps
+
+from lessor.core import limits
+from lessor.core.state.containers.work import ROW_COST
+from lessor.core.state.history import watched_names
+from lessor.core.wire.commands import ReadEvents
+from lessor.core.wire.events import Event, RenewalRun, expand_runs
+
+from ....support.seeds import quick_and_deep_seeds
+from .test_recent_reads import make_event, make_history, read, watch
+
+
+@pytest.mark.parametrize("below", [False, True])
+def test_a_poll_examines_only_the_events_of_its_name_even_if_the_others_have_left_memory(monkeypatch, below):
+    monkeypatch.setattr(limits, "EVENTS_RETAINED", 100)
+    history = make_history(1, set())
+    queries = [ReadEvents("default", (str(number),), below, 1, 100) for number in range(300)]
+    for query in queries:
+        read(history, query, 1)
+    history.add([make_event(revision, "7" if revision == 990 else "busy") for revision in range(2, 1_001)])
+    for query in queries:
+        page, work = read(history, query, 1_000)
+        expected = ([990], 1 + ROW_COST) if query.path == ("7",) else ([], 0)
+        assert ([event.revision for event in page.events], work) == expected
+        assert (page.cursor, page.missed_upto) == (1_000, 0)
+
+
+def test_names_are_forgotten_if_they_are_too_many_or_no_longer_read(monkeypatch):
+    monkeypatch.setattr(watched_names, "NAMES_MAX", 3)
+    monkeypatch.setattr(watched_names, "UNREAD_REVISIONS_MAX", 10)
+    history = make_history(1, set())
+    for name in "abcde":
+        read(history, watch(name, 1), 1)
+    assert len(history._watched.notes) == 3
+    history.add([make_event(revision, "busy") for revision in range(2, 13)])
+    read(history, watch("a", 2**62), 12)  # asks only for the revision
+    assert not history._watched.notes
+
+
+@pytest.mark.parametrize("seed", quick_and_deep_seeds(10, 300))
+def test_watches_get_each_event_or_a_gap_with_renewals_and_claims_of_several_paths(monkeypatch, seed):
+    monkeypatch.setattr(limits, "EVENTS_RETAINED", 30)
+    monkeypatch.setattr(watched_names, "REVISIONS_PER_NAME_MAX", 3)
+    monkeypatch.setattr(watched_names, "UNREAD_REVISIONS_MAX", 150)
+    random, history = Random(seed), make_history(1, set())
+    events, paths = [make_event(1, "other")], [("a",), ("a", "b"), ("c",), *[("other",)] * 30]
+    cursors = {(path, below): 1 for path in [(), *paths[:3]] for below in (False, True)}
+    for _ in range(500):
+        leases = [[1, 1, "default", "anna", *random.sample(paths, 2)] for _ in range(random.choice([1, 1, 9]))]
+        path, other = random.sample(paths, 2)
+        item = RenewalRun(len(events) + len(leases), len(leases), 1, 0, 1, 0, 0, "", dumps(leases))
+        if random.random() < 0.5:
+            item = Event(len(events) + 1, 1, 0, "granted", "default", path, 1, 1, 1, "anna", 0, (other,))
+        history.add([item])
+        events += expand_runs([item])
+        (path, below), after = random.choice(list(cursors.items()))
+        page, _ = read(history, ReadEvents("default", path, below, after, random.choice([1, 99])), len(events))
+        covered = events[max(after, page.missed_upto) : page.cursor]
+        assert list(page.events) == [event for event in covered if event.concerns("default", path, below=below)]
+        assert page.missed_upto <= max(0, len(events) - 30)
+        assert page.cursor > after
+        cursors[path, below] = page.cursor
