@@ -59,8 +59,8 @@ class FeedRights:
         self._is_out_of_sync = False
         self._ignored: set[int] = set()
 
-    def apply(self, frames: list[zmq.Frame]) -> None:
-        """Apply the request that was read last, restricted to what its sender may see.
+    def apply(self, frames: list[zmq.Frame]) -> list[bytes]:
+        """Apply the request that was read last, restricted to what its sender may see. Return the topics that it adds.
 
         After any message that is not a subscription request, ZeroMQ attributes requests to the wrong peers until the
         queue is drained. Those requests are not applied, and their senders are forced to reconnect.
@@ -69,18 +69,20 @@ class FeedRights:
         request = frames[0]
         fd = get_source_fd(request)
         if fd == _NO_CONNECTION:  # ZeroMQ's own report that a subscriber has gone
-            return
+            return []
         if self._is_out_of_sync or len(frames) > 1:
             self._ignored.add(fd)
-            return
+            return []
         key, action, topic = str(request.get("User-Id")), request.bytes[:1], request.bytes[1:]
         identity = self._identify(key)
         if action == SUBSCRIBE:
             previous = self._subscribers.get(fd)
             scopes = previous.scopes if previous is not None and previous.key == key else set()
             self._subscribers[fd] = _Subscriber(key, identity, scopes.union(_find_scopes(topic, identity)))
-        for allowed in restrict_topic(topic, identity):
+        topics = restrict_topic(topic, identity)
+        for allowed in topics:
             self._socket.setsockopt(zmq.SUBSCRIBE if action == SUBSCRIBE else zmq.UNSUBSCRIBE, allowed)
+        return topics if action == SUBSCRIBE else []
 
     def on_drained(self) -> None:
         """Note that no more requests are pending."""

@@ -50,6 +50,10 @@ class Subscriptions:
         """Whether at least one feed was connected at the last `check`."""
         return bool(self._connected)
 
+    def fileno(self) -> int:
+        """Return a descriptor that becomes readable when `check` has news."""
+        return int(self._monitor.fileno())
+
     def check(self) -> bool:
         """Perform any address switches and handshake retries that are due.
 

@@ -14,3 +14,11 @@ def encode_topic(namespace: str, path: tuple[str, ...]) -> bytes:
     Each segment ends with a NUL byte, which names cannot contain, so subscribing to `a` does not match `ab`.
     """
     return "".join([f"{segment}\0" for segment in (namespace, *path)]).encode() if namespace else b""
+
+
+def list_prefixes(topic: bytes) -> list[bytes]:
+    """Return the topics that include a resource's topic: those of everything, its namespace, its parents and itself."""
+    prefixes, end = [b""], 0
+    while end := topic.find(b"\0", end) + 1:
+        prefixes.append(topic[:end])
+    return prefixes

@@ -3,22 +3,29 @@
 from __future__ import annotations
 
 import weakref
+from collections.abc import Callable
 from contextlib import suppress  # asyncio only
-from functools import cached_property
+from functools import cached_property, partial
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 from ...core.wire.validation import check_operation
 from ...platforms import native
 from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
-from ..errors import ClientClosed, ServiceBusy, Unavailable
-from ..runtime.process import register_fork_hook
+from ..errors import ClientClosed, LessorError, NotAllowed, ServiceBusy, Unavailable
+from ..runtime.green import WAIT_SLICE_S
+from ..runtime.process import check_fork, finalize, register_fork_hook, register_fork_reset
 from ..sansio.calls import ResultCallback, ResultOrError
 from ..sansio.cluster import NO_HISTORY
-from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent
+from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent, WatchState
 from ..shared.engine.progress_log import WatchLog
-from .watch_io import Closed, WatchIO
+from .connection import AsyncConnection
+from .watch_io import WatchIO
+
+
+class Closed(LessorError):
+    """The watch was closed while a reader was waiting."""
 
 
 class Watch(WatchIO):
@@ -33,7 +40,21 @@ class Watch(WatchIO):
     twice a second.
     """
 
-    _next_poll_at = 0.0
+    def __init__(self, connection: AsyncConnection, state: WatchState) -> None:
+        self._connection = connection
+        self._state = state
+        self._closed = False
+        self._close_error: BaseException | None = None
+        self._next_poll_at = 0.0
+        self._reset()
+        register_fork_reset(self, reset=Watch._reset)
+
+    def _reset(self) -> None:
+        """Begin without a reader or a feed. In a forked child, the watch then resumes from the same revision."""
+        self._make_reader_lock()
+        self._interrupt: ResultCallback | None = None  # ends the reader's request
+        self._wake_reader: Callable[[], None] | None = None  # ends its wait
+        self._finalizer: weakref.finalize[..., Any] | None = None  # leaves the feed
 
     def __repr__(self) -> str:
         return f"<Watch {self._state} revision={self.revision}{' closed' if self._closed else ''}>"
@@ -64,8 +85,6 @@ class Watch(WatchIO):
                 return await self._next(deadline)
         except Closed:
             return None
-        finally:
-            self._finish_close()
 
     async def close(self) -> None:
         """Close the watch and wake its reader. Idempotent."""
@@ -89,13 +108,11 @@ class Watch(WatchIO):
         """
         try:
             async with self._reader_lock():
-                await self._open()
+                self._join_feed()
                 if not self._state.has_started:
                     await self._poll()
         except Closed:
             pass  # the watch was closed concurrently
-        finally:
-            self._finish_close()
         return self
 
     async def __aexit__(
@@ -108,13 +125,14 @@ class Watch(WatchIO):
         return WatchLog(str(self._state))
 
     async def _next(self, deadline: float | None) -> WatchEvent | None:
-        feed = await self._open()
+        self._check_open()
         while True:
             event = self._state.pop_event()
             if event is not None:
                 return event
-            if self._closed:
-                raise self._close_error or Closed
+            self._join_feed()
+            if self._state.has_lost_hints:
+                self._next_poll_at = min(self._next_poll_at, self._state.restart_polling(self._now()))
             if self._now() >= self._next_poll_at:
                 self._state.request_poll()
             if self._state.is_poll_due:
@@ -124,13 +142,56 @@ class Watch(WatchIO):
                 except (Unavailable, ServiceBusy) as error:
                     self._log.record_failure(error, started_ms, now_ms())
                     retry_at = self._now() + RETRY_S
-                    await self._sleep(feed, min(retry_at, deadline or retry_at))
+                    await self._wait(min(retry_at, deadline or retry_at), ends_on_hint=False)
                     if deadline is not None and self._now() >= deadline:
                         return None
                 continue
             if deadline is not None and self._now() >= deadline:
                 return None
-            await self._read_feed(feed, min(self._next_poll_at, deadline or self._next_poll_at))
+            await self._wait(min(self._next_poll_at, deadline or self._next_poll_at), ends_on_hint=True)
+
+    def _check_open(self) -> None:
+        if self._closed:
+            raise self._close_error or Closed
+
+    def _join_feed(self) -> None:
+        """Share the client's feed, or raise if the watch is closed."""
+        self._check_open()
+        feed = self._connection.feed
+        if self._finalizer is None:
+            self._finalizer = finalize(self, partial(feed.leave, self._state))
+        feed.join(self._state, self._wake)
+        if self._closed:  # by another thread, which may have been too early to leave the feed
+            feed.leave(self._state)
+        self._check_open()
+
+    async def _wait(self, until: float, *, ends_on_hint: bool) -> None:
+        """Wait until the given time, or until the watch is closed."""
+        try:
+            while (remaining := until - self._now()) > 0:
+                latch = self._connection.make_latch()
+                self._wake_reader = latch.open  # before the check, so that no wake-up is lost
+                if self._closed or (ends_on_hint and self._state.needs_reader):
+                    return
+                await latch.wait_open(min(remaining, WAIT_SLICE_S))
+        finally:
+            self._wake_reader = None
+
+    def _wake(self) -> None:
+        if (wake_reader := self._wake_reader) is not None:
+            wake_reader()
+
+    def _close(self, error: BaseException | None) -> None:
+        """Close the watch, and make the reader raise `error` if one is given."""
+        check_fork()
+        if not self._closed:
+            self._close_error = error
+            self._closed = True
+        if (interrupt := self._interrupt) is not None:
+            interrupt(Closed())
+        self._wake()
+        if self._finalizer is not None:
+            self._connection.feed.leave(self._state)
 
     async def _refresh(self) -> None:  # asyncio only
         """Poll the service now. Unlike `next`, raise an error if it does not respond."""
@@ -154,7 +215,8 @@ class Watch(WatchIO):
                 history = protocol.history  # read it now, since it may change again before the reader wakes up
                 on_done(result)
 
-            if self._set_interrupt(on_done):
+            self._interrupt = on_done  # before the check, so that `_close` cannot come in between
+            if not self._closed:
                 self._state.begin_request(protocol.history)
                 protocol.call(request.operation, on_done=done, deadline_ms=deadline_ms)
             else:
@@ -164,11 +226,14 @@ class Watch(WatchIO):
             page = request.parse(await self._connection.request(start))
         except Closed:
             raise (self._close_error or Closed()) from None
+        except NotAllowed:
+            self._connection.feed.leave(self._state)  # so that it subscribes again, with the rights that it then has
+            raise
         finally:
             self._interrupt = None
         self._state.handle_page(page, history)
         self._log.record_success()
-        self._next_poll_at = self._now() + self._state.next_poll_interval()
+        self._next_poll_at = self._state.schedule_poll(self._now())
 
 
 _watches_lock = native.allocate_rlock()  # reentrant, because the garbage collector may close a client at any point

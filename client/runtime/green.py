@@ -10,13 +10,11 @@ import math
 import sys
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
-
-import zmq
 
 from ...core.durations import Duration, to_seconds
 from ...platforms import native
@@ -100,19 +98,6 @@ def yield_while(blocked: Callable[[], bool], timeout: float = math.inf) -> None:
     while blocked() and (remaining := deadline - time.monotonic()) > 0:
         scheduler.sleep(min(interval, remaining))
         interval = min(2 * interval, POLL_S_MAX)
-
-
-def wait_readable(descriptors: Sequence[int], timeout: float) -> None:
-    """Wait until one of the descriptors is readable."""
-    if (scheduler := _get_scheduler()) is not None:
-        module = "gevent.select" if scheduler.__name__ == "gevent" else "eventlet.green.select"
-        import_module(module).select(descriptors, [], [], timeout)
-        return
-    poller = zmq.Poller()
-    for descriptor in descriptors:
-        poller.register(descriptor, zmq.POLLIN)
-    while not poller.poll(math.ceil(1000 * min(timeout, native.WAIT_S_MAX))) and timeout > native.WAIT_S_MAX:
-        timeout -= native.WAIT_S_MAX
 
 
 class Latch:

@@ -54,6 +54,9 @@ POLL_INTERVAL_MIN_S: Final = 0.1
 """The initial poll interval, which doubles each time. It is short because the feed may connect just too late for the
 first event."""
 
+POLL_GRID_S: Final = 0.5
+"""Idle watches poll at multiples of this, so that their requests share packets and log entries."""
+
 RETRY_S: Final = 0.5
 """How long to wait before retrying a failed request."""
 
@@ -63,7 +66,10 @@ of 0 would never return an event."""
 
 
 class WatchState:
-    """The state of a watch. Every event up to `revision` has been returned to the user."""
+    """The state of a watch. Every event up to `revision` has been returned to the user.
+
+    The feed's thread sets `has_feed`, and calls `hint` and `note_lost_hints`. Everything else belongs to the reader.
+    """
 
     def __init__(self, namespace: str, name: Name | None, since: int | None, *, below: bool) -> None:
         """Start after revision `since`, or at the current revision if it is None."""
@@ -77,7 +83,8 @@ class WatchState:
         self._history: History | None = None  # the one that the cursor belongs to; None until it is known
         self._pending: deque[WatchEvent] = deque()
         self.is_wanted: Callable[[Event], bool] = lambda _: True  # whether an event on the feed is worth a poll
-        self.has_feed = True  # whether a feed was connected when it was last read
+        self.has_feed = True  # whether hints are arriving
+        self.has_lost_hints = False
         self._hinted_revision = 0  # the latest wanted event on the feed
         self._unwanted_revision = 0
         self._catching_up = True
@@ -93,6 +100,11 @@ class WatchState:
     def is_poll_due(self) -> bool:
         """Whether the service may have events that have not been read yet."""
         return self._catching_up or self._cursor is None or self._hinted_revision > self._cursor
+
+    @property
+    def needs_reader(self) -> bool:
+        """Whether a waiting reader should wake up."""
+        return self.has_lost_hints or self.is_poll_due
 
     @property
     def has_started(self) -> bool:
@@ -141,10 +153,27 @@ class WatchState:
         for event in events:
             if not event.concerns(self.namespace, self.path, below=self.below):
                 continue
+            # Not `max`, which could write back a revision that the reader has just reset.
             if self.is_wanted(event):
-                self._hinted_revision = max(self._hinted_revision, event.revision)
-            else:
-                self._unwanted_revision = max(self._unwanted_revision, event.revision)
+                if event.revision > self._hinted_revision:  # noqa: PLR1730
+                    self._hinted_revision = event.revision
+            elif event.revision > self._unwanted_revision:
+                self._unwanted_revision = event.revision
+
+    def note_lost_hints(self) -> None:
+        """Note that the feed may have left out events, or may do so in the next moments."""
+        self.has_lost_hints = True
+
+    def restart_polling(self, now: float) -> float:
+        """Poll as often as a new watch does, to make up for lost hints. Return the latest time for the next poll."""
+        self.has_lost_hints, self._poll_interval_s = False, POLL_INTERVAL_MIN_S
+        return self.schedule_poll(now)
+
+    def schedule_poll(self, now: float) -> float:
+        """Return the time of the next poll, in seconds on the clock of `now`."""
+        interval = self.next_poll_interval()
+        at = now + interval
+        return at - at % POLL_GRID_S if interval > 2 * POLL_GRID_S else at
 
     def request_poll(self) -> None:
         """Force a poll even though the feed has announced no event."""

@@ -1,17 +1,10 @@
 """The client carries on when a listener, a thread or a setting fails."""
 
-from types import SimpleNamespace
-
-import pytest
-
 import lessor
 from lessor.client.shared import client_ref, settings
 from lessor.client.shared.engine import local
-from lessor.client.shared.engine.feed import Feed
 from lessor.client.shared.engine.presence import LocalPresence
 from lessor.client.shared.notify import run_inline
-from lessor.transport import sockets
-from lessor.transport.feed_subscriber import FeedSubscriber
 
 from ..support.fake_service import World
 
@@ -55,17 +48,3 @@ def test_a_client_of_a_local_node_without_a_folder_for_sessions_carries_on_silen
     world.finish(client.acquire())
     LocalPresence(tmp_path, client.protocol).update()
     assert (list(tmp_path.iterdir()), caplog.records) == ([], [])
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("undecodable", [False, True])
-def test_a_watch_polls_if_its_feed_carried_an_event_that_it_cannot_decode(client, monkeypatch, undecodable):
-    polls = []
-    state = SimpleNamespace(namespace="n", path=(), hint=lambda _: None, request_poll=lambda: polls.append(True))
-    monkeypatch.setattr(FeedSubscriber, "drain", lambda _: ([], undecodable))
-    feed = Feed(client._connection, state)
-    try:
-        feed.read(state)
-    finally:
-        sockets.terminate_context(feed.close())
-    assert bool(polls) == undecodable

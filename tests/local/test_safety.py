@@ -163,7 +163,7 @@ def test_a_slow_deletion_leaves_the_path_reserved(directory, endpoint):
             until(path.exists, "the node puts it back")
         with lessor.connect(endpoint) as client, client.watch("other") as watch:
             watch.next(0.1)
-            assert watch._source.feed._subscriber.wait_connected(30_000)
+            until(lambda: watch._state.has_feed, "the feed is connected")
         assert directory.read_record().pid == pid
         shutil.rmtree(directory.path.rename(directory.path.with_name("old")))
         with pytest.raises(lessor.Unavailable, match="deleted or replaced"):
@@ -219,7 +219,7 @@ def test_a_long_path_works_and_leaks_no_descriptor(tmp_path, monkeypatch):
             client.acquire("job")
             assert watch.next(60).kind == "granted"
             watch.next(0.1)
-            assert watch._source.feed._subscriber.wait_connected(30_000)
+            until(lambda: watch._state.has_feed, "the feed is connected")
         assert main(["status", "--endpoints", f"local:{directory.path}"]) == 0
         if sys.platform == "linux":
             assert not directory.keys.exists()

@@ -79,7 +79,7 @@ def test_leases_keepers_and_watches_survive_a_kill(directory, endpoint):
         assert client.validate(lease.token)
         assert watch.next(60).kind == "granted"
         watch.next(0.1)
-        assert watch._source.feed._subscriber.wait_connected(30_000)
+        until(lambda: watch._state.has_feed, "the feed is connected")
         assert client._connection.protocol.endpoints == [endpoint]
 
 

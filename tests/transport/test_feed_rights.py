@@ -8,11 +8,13 @@ import pytest
 import zmq
 from zmq.utils import z85
 
+from lessor.core import limits
 from lessor.core.wire.access import NO_QUOTA, AccessRule, Grant, Quota, Right
 from lessor.transport.feed import FeedPublisher
 from lessor.transport.ingress.authentication import KeyAuthenticator
 from lessor.transport.security.keys import KeyDirectory, make_key, read_client_credentials
 from lessor.transport.sockets import SecureContext, Socket, make_context
+from lessor.transport.topics import encode_topic
 
 from ..support.waiting import until
 from .guards import FakeCounters
@@ -86,6 +88,21 @@ class Feed:
 def feed(tmp_path: Path, endpoint: str) -> Iterator[Feed]:
     with closing(Feed(tmp_path, endpoint)) as instance:
         yield instance
+
+
+def test_only_the_events_that_have_a_subscriber_are_encoded(feed: Feed, monkeypatch: pytest.MonkeyPatch) -> None:
+    feed.allow("team", A)
+    feed.receives(feed.connect("team", b"a\0pro"), "a")
+    monkeypatch.setattr("lessor.transport.feed.encode_packet", lambda events: pytest.fail(f"encoded {events}"))
+    feed.publish("a", "busy")
+    feed.publish("b", "probe")
+
+
+def test_the_longest_topic_can_be_subscribed_to(feed: Feed) -> None:
+    count = limits.PATH_SEGMENTS_MAX
+    namespace, path = "n" * limits.NAMESPACE_BYTES_MAX, ("x" * (limits.PATH_BYTES_MAX // count),) * count
+    reader = feed.connect("root", encode_topic(namespace, path))
+    until(lambda: feed.publisher.publish((event(1, namespace, *path),)) or reader.poll(10), "an event")
 
 
 @pytest.mark.parametrize("remaining", [(B,), (B, Grant(Right.SEE, "a", ("other",)))])

@@ -183,13 +183,17 @@ def test_lost_dns_response_blocks_nothing(context: Context, hosts: Hosts, monkey
 # --- event feeds, whose subscribers send nothing ---------------------------------------------------------------------
 
 
+def drain(reader: FeedSubscriber) -> list[Event]:
+    return list(iter(lambda: reader.next(0), None))
+
+
 def publish_until_received(reader: FeedSubscriber, publisher: FeedPublisher, revision: int = 1) -> None:
     """Publish an event until the reader has received it."""
     event = Event(revision, revision, 0, "granted", "default", ("job",), 1, revision, 2, "me", 10_000)
 
     def is_received() -> bool:
         publisher.publish((event,))
-        return event in reader.drain()[0]
+        return event in drain(reader)
 
     until(is_received, f"event {revision}", interval=0.01)
 
@@ -236,7 +240,7 @@ def test_idle_feed_stays_connected(context: Context, hosts: Hosts, monkeypatch: 
             until(reader._subscriptions.check, "the connection to be known")
             for _ in range(10):
                 now += 100
-                reader.drain()
+                drain(reader)
                 assert reader._subscriptions._selectors[0].address == f"tcp://127.0.0.1:{port_number}"
     reader.close()
 
@@ -255,8 +259,8 @@ def test_feeds_that_swap_addresses_are_both_received(
     until(reader._subscriptions.check, "both connections")
     hosts.update({"node2.invalid": ["127.0.0.3"], "node3.invalid": ["127.0.0.2"]})
     names = reader._subscriptions._selectors
-    until(lambda: reader.drain() and names[0].address == f"tcp://127.0.0.3:{port_number}", "the new address")
-    until(lambda: reader.drain() and names[1].address == f"tcp://127.0.0.2:{port_number}", "the other one")
+    until(lambda: not drain(reader) and names[0].address == f"tcp://127.0.0.3:{port_number}", "the new address")
+    until(lambda: not drain(reader) and names[1].address == f"tcp://127.0.0.2:{port_number}", "the other one")
     for revision, publisher in enumerate(publishers, 1):
         publish_until_received(reader, publisher, revision)
     reader.close()

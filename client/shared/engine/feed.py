@@ -1,113 +1,213 @@
-"""Subscribes a watch to the event feeds of all nodes. Feed events are only hints that something has changed."""
+"""A client's one connection to each node's event feed, which all its watches share. Feed events are only hints.
 
+A thread of its own reads the feed, and runs only while a watch is open. It passes each hint on without waiting for the
+watch's reader, so no reader can delay another, and a busy feed cannot delay the engine's renewals. Other threads take
+no lock, so the garbage collector and signal handlers may close a watch at any point.
+"""
+
+import logging
+import time
 import weakref
+from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import zmq
 
 from ....core.effects import Role
 from ....core.endpoints import for_role
+from ....core.errors import Malformed
 from ....platforms import native
+from ....platforms.fd_limits import NoDescriptors
 from ....transport import sockets
+from ....transport.feed_subscriber import FeedSubscriber, decode_event
+from ....transport.internal_threads import is_internal_thread, mark_internal_thread
 from ....transport.local.endpoint import find_directory
-from ....transport.security.keys import Credentials
-from ...runtime.process import register_fork_hook
+from ....transport.subscriptions import CHECK_CONNECTED_MS, CHECK_MS
+from ....transport.topics import encode_topic
+from ....transport.waker import Waker, make_waker
+from ...runtime import green
+from ...runtime.engine_log import log_from_engine
+from ...runtime.process import register_fork_reset, retain_for_parent
+from ...sansio.feed import FeedTopics
 from ...sansio.protocol import Protocol
-from ...sansio.watch import WatchState
-from ..connection import BaseConnection
+from ...sansio.watch import POLL_INTERVAL_NO_FEED_S, WatchState
 
+log = logging.getLogger("lessor.client.shared.feed")
 
-class _SharedContext:
-    """A reference-counted ZeroMQ context, shared by all watches of one client."""
+BURST: Final = 32
+"""Messages that are read before the thread looks for new watches."""
 
-    def __init__(self, context: sockets.Context, credentials: Credentials | None) -> None:
-        self.context = context
-        self.credentials = credentials
-        self.references = 0
-
-
-_contexts: "weakref.WeakKeyDictionary[Protocol, _SharedContext]" = weakref.WeakKeyDictionary()
-_lock = native.allocate_rlock()  # reentrant, because the garbage collector can close a watch at any point
-
-
-def _replace_lock() -> None:
-    global _lock  # noqa: PLW0603 - a thread in the parent may have been holding it
-    _lock = native.allocate_rlock()
-
-
-register_fork_hook(_replace_lock)
-
-
-def has_context(protocol: Protocol) -> bool:
-    """Return whether a new feed can share the context of another."""
-    return protocol in _contexts
+RETRY_S: Final = 0.5
+"""The delay before another attempt to open the sockets. The watches poll meanwhile."""
 
 
 class Feed:
-    """A subscription to the watched namespace and path on every node. Only one thread may read it."""
+    """Passes hints to the watches that have joined. It keeps neither them nor their client alive."""
 
-    def __init__(
-        self,
-        connection: BaseConnection,
-        state: WatchState,
-        make_context: Callable[[Credentials | None], sockets.Context] = sockets.make_context,
-    ) -> None:
-        self._make_context = make_context
-        self._protocol = connection.protocol  # replaced on fork, so a child never shares a context with its parent
-        self._namespace, self._path = state.namespace, state.path
-        self._subscribe()
+    def __init__(self, protocol: Protocol) -> None:
+        self._protocol = weakref.ref(protocol)
+        self._members: dict[WatchState, weakref.WeakMethod[Callable[[], None]]] = {}
+        self._changed: deque[WatchState] = deque()  # those that have joined or left
+        self._running = native.allocate_lock()  # held by the thread, which alone changes the attributes below
+        self._waker: Waker | None = None
+        self._topics: FeedTopics[WatchState] = FeedTopics()
+        self._context: sockets.Context | None = None
+        self._subscriber: FeedSubscriber | None = None
+        self._local_node: object = None
+        self._is_live = self._has_warned = False
+        register_fork_reset(self, reset=retain_for_parent)
 
-    def _subscribe(self) -> None:
-        from ....transport.feed_subscriber import FeedSubscriber  # noqa: PLC0415 - most clients never watch
+    # --- called from any thread, and safe to interrupt ---------------------------------------------------------------
 
-        endpoints, credentials = self._protocol.endpoints, self._protocol.credentials
-        node = self._local_node = self._protocol.local_node
+    def join(self, state: WatchState, wake: Callable[[], None]) -> None:
+        """Pass hints to `state`, and call the method `wake` when its reader has something to do. Idempotent."""
+        if state not in self._members:
+            state.has_feed = False
+            self._members[state] = weakref.WeakMethod(wake)
+            self._announce(state)
+        if not self._running.locked():
+            with suppress(RuntimeError):  # no thread is to be had, so the watch polls, and tries again each time
+                native.start_bare_thread(self._run)
+
+    def leave(self, state: WatchState) -> None:
+        """Stop passing hints to `state`. Idempotent."""
+        if self._members.pop(state, None) is not None:
+            self._announce(state)
+
+    def wait_closed(self) -> None:
+        """If no watch is left, wait briefly for the sockets to be closed."""
+        deadline = time.monotonic() + sockets.TERMINATE_WAIT_S
+        while self._running.locked() and not (self._members or is_internal_thread()) and time.monotonic() < deadline:
+            green.sleep(0.001)
+
+    def _announce(self, state: WatchState) -> None:
+        if self._running.locked():  # otherwise the next thread begins with all members
+            self._changed.append(state)
+            if (waker := self._waker) is not None:
+                waker.wake()
+
+    # --- the feed's thread -------------------------------------------------------------------------------------------
+
+    def _run(self) -> None:
+        mark_internal_thread()
+        # Check again after the release, since a watch that joined just before it has started no thread.
+        while self._members and self._running.acquire(blocking=False):
+            try:
+                self._serve()
+            except Exception as error:  # noqa: BLE001 - the watches do not depend on the feed
+                self._report(error)
+                native.sleep(RETRY_S)
+            finally:
+                self._running.release()
+
+    def _report(self, error: Exception) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            message = "cannot read the event feed, so watches poll until that works again: %s"
+            is_shortage = isinstance(error, NoDescriptors | OSError)
+            log_from_engine(log, logging.WARNING, message, error, error=None if is_shortage else error)
+
+    def _serve(self) -> None:
+        """Read the feed until no watch is left."""
+        try:
+            self._changed.clear()
+            waker = self._waker = make_waker()
+            self._changed.extend(self._members.copy())
+            drained_at = time.monotonic()
+            while self._members:
+                subscriber = self._update_subscriptions()
+                delay_ms = CHECK_CONNECTED_MS if subscriber.check() and subscriber.is_connected else CHECK_MS
+                messages = subscriber.receive(BURST)
+                for frames in messages:
+                    self._deliver(frames)
+                if len(messages) < BURST:
+                    drained_at = time.monotonic()
+                # If this thread falls behind, as it may while others keep the GIL, polling is faster than the feed.
+                self._set_live(subscriber.is_connected and time.monotonic() - drained_at < POLL_INTERVAL_NO_FEED_S)
+                if len(messages) < BURST:
+                    _wait_readable([waker.fileno(), *subscriber.descriptors], delay_ms)
+                    waker.clear()
+                    drained_at = time.monotonic()
+        finally:
+            self._waker = None  # its last reference closes it
+            self._disconnect()
+            self._topics = FeedTopics()
+
+    def _update_subscriptions(self) -> FeedSubscriber:
+        while self._changed:
+            state = self._changed.popleft()
+            self._topics.remove(state)
+            if state in self._members:
+                self._topics.add(state, encode_topic(state.namespace, state.path))
+                self._tell_liveness(state)
+        subscriber, protocol = self._subscriber, self._protocol()
+        if protocol is None:  # the client has been collected, and so have its watches
+            self._members.clear()
+        is_outdated = protocol is not None and protocol.local_node is not self._local_node
+        if subscriber is None or is_outdated or self._topics.needs_new_connections:
+            subscriber = self._connect(protocol)
+        for topic in self._topics.take_subscriptions():
+            subscriber.subscribe(topic)
+        return subscriber
+
+    def _connect(self, protocol: Protocol | None) -> FeedSubscriber:
+        self._disconnect()
+        endpoints, credentials = (protocol.endpoints, protocol.credentials) if protocol else ([], None)
+        node = self._local_node = protocol.local_node if protocol else None
         if find_directory(endpoints):
             endpoints, credentials = ([node.address], node.credentials) if node else ([], None)
+        self._topics.start_over()
+        self._context = sockets.make_context(credentials)
         feeds = [for_role(endpoint, Role.FEED) for endpoint in endpoints]
-        with _lock:
-            shared = _contexts.get(self._protocol)
-            if shared is None or shared.credentials != credentials:
-                shared = _contexts[self._protocol] = _SharedContext(self._make_context(credentials), credentials)
-            shared.references += 1
-        self._shared: _SharedContext | None = shared
-        self._subscriber = FeedSubscriber(shared.context, *feeds, namespace=self._namespace, path=self._path)
+        self._subscriber = FeedSubscriber(self._context, *feeds, namespace=None)
+        return self._subscriber
 
-    def fileno(self) -> int:
-        """Return the file descriptor to poll for events."""
-        return self._subscriber.fileno()
+    def _disconnect(self) -> None:
+        self._set_live(False)
+        subscriber, self._subscriber = self._subscriber, None
+        context, self._context = self._context, None
+        if subscriber is not None:
+            subscriber.close()
+        if context is not None:
+            sockets.terminate_context(context)
 
-    @property
-    def is_outdated(self) -> bool:
-        """Whether a local node has started, so that `read` will subscribe again, perhaps with a new context."""
-        return self._local_node is not self._protocol.local_node
+    def _deliver(self, frames: list[bytes]) -> None:
+        if not (states := self._topics.route(frames[0])):
+            return
+        try:
+            events = [decode_event(frames)]
+        except Malformed:  # sent by a node that runs another version
+            events = []
+        for state in states:
+            if events:
+                state.hint(events)
+            else:
+                state.note_lost_hints()
+            if state.needs_reader:
+                self._wake(state)
 
-    @property
-    def readable(self) -> bool:
-        """Whether events are pending. The descriptor is edge-triggered, so it may not report them again."""
-        return self._subscriber.is_readable or self.is_outdated
+    def _set_live(self, is_live: bool) -> None:  # noqa: FBT001 - a setter
+        if is_live != self._is_live:
+            self._is_live = is_live
+            for state in self._topics.watches:
+                self._tell_liveness(state)
 
-    def read(self, state: WatchState) -> None:
-        """Pass pending events to the watch."""
-        if self.is_outdated:
-            if (context := self.close()) is not None:
-                sockets.terminate_context(context, wait_s=0)
-            self._subscribe()
-            state.request_poll()
-        events, undecodable = self._subscriber.drain()
-        state.hint(events)
-        state.has_feed = self._subscriber.is_connected
-        if undecodable:  # sent by a node running a different version, and possibly relevant to this watch
-            state.request_poll()
+    def _tell_liveness(self, state: WatchState) -> None:
+        if state.has_feed != self._is_live:
+            state.has_feed = self._is_live
+            state.note_lost_hints()
+            self._wake(state)
 
-    def close(self) -> sockets.Context | None:
-        """Unsubscribe. If the context is now unused, return it for the caller to terminate (which can block)."""
-        if self._shared is None:
-            return None
-        self._subscriber.close()
-        with _lock:
-            shared, self._shared = self._shared, None
-            shared.references -= 1
-            if shared.references:
-                return None
-            if _contexts.get(self._protocol) is shared:
-                del _contexts[self._protocol]
-        return shared.context
+    def _wake(self, state: WatchState) -> None:
+        reference = self._members.get(state)
+        if reference is not None and (wake := reference()) is not None:
+            wake()
+
+
+def _wait_readable(descriptors: list[int], timeout_ms: int) -> None:
+    poller = native.make_poller()
+    for descriptor in descriptors:
+        poller.register(descriptor, zmq.POLLIN)
+    poller.poll(timeout_ms)

@@ -38,7 +38,7 @@ def run(node: Embedded, request: pytest.FixtureRequest) -> Callable[[Body], None
 
 def without_polling(watch: Any) -> Any:
     """Make a watch poll only when the feed announces something."""
-    watch._state._poll_interval_s = 3600.0
+    watch._state.schedule_poll = lambda now: now + 3600
     return watch
 
 
@@ -169,6 +169,16 @@ def test_polling_stays_frequent_until_a_feed_is_connected() -> None:
     assert state.next_poll_interval() == POLL_INTERVAL_MAX_S
 
 
+def test_polling_starts_over_when_hints_may_have_been_lost() -> None:
+    state = WatchState("n", "x", 0, below=False)
+    state.handle_page(Events((), 5, 0))
+    times = [state.schedule_poll(100.01) for _ in range(20)]
+    assert (times[-1], state.needs_reader) == (state.schedule_poll(100.3), False), "idle watches poll together"
+    state.note_lost_hints()
+    assert state.needs_reader
+    assert (state.restart_polling(100.01), state.needs_reader) == (times[0], False)
+
+
 @pytest.mark.parametrize("seed", mostly_slow(range(20)))
 def test_each_event_is_delivered_once_whatever_the_feed_loses(seed: int) -> None:
     rng = random.Random(seed)
@@ -263,7 +273,7 @@ def test_a_watch_works_without_the_feed(client: lessor.Client, monkeypatch: pyte
     """If it believed that it had a feed, this watch would poll only after an hour."""
     monkeypatch.setattr("lessor.client.shared.engine.feed.for_role", lambda *_: f"tcp://127.0.0.1:{free_port()}")
     with client.watch("x") as watch:
-        without_polling(watch)
+        watch._state._poll_interval_s = 3600.0
         until(lambda: watch.next(timeout=0.1) is None and watch._state._poll_interval_s != 3600, "it has polled")
         client.acquire("x").release()
         assert kinds(watch, 2) == ["granted", "released"]
@@ -326,11 +336,11 @@ def test_a_watch_closes_at_once_while_no_node_responds() -> None:
 @pytest.mark.parametrize("read", [lambda watch: watch.__enter__(), lambda watch: watch.next(0)], ids=["start", "next"])
 @pytest.mark.parametrize("moment", ["during its request", "as it returns"])
 def test_a_watch_that_is_closed_during_a_call_closes_its_feed(client, monkeypatch, read, moment):
-    watch, feeds = client.watch("x"), []
+    watch, members = client.watch("x"), []
     poll, reader_lock = watch._poll, watch._reader_lock
 
     def close():
-        feeds.append(watch._source.feed)
+        members.extend(client._connection.feed._members)
         watch.close()
 
     def close_and_poll(*arguments):
@@ -348,8 +358,8 @@ def test_a_watch_that_is_closed_during_a_call_closes_its_feed(client, monkeypatc
     else:
         monkeypatch.setattr(watch, "_reader_lock", close_before_unlocking)
     read(watch)
-    [feed] = feeds
-    assert feed._shared is None
+    assert members == [watch._state]
+    until(lambda: not client._connection.feed._running.locked(), "the feed is closed")
 
 
 @pytest.mark.deep
@@ -389,7 +399,8 @@ def test_the_watches_of_a_client_share_its_threads(client: lessor.Client) -> Non
     watches = [client.watch(("x", str(number)), since=since) for number in range(30)]
     for watch in watches:
         watch.next(timeout=0)
-    assert threads() <= before + 3
+    until(lambda: watches[-1]._state.has_feed, "the feed is connected")
+    until(lambda: threads() <= before + 3, "only the threads of one feed are left")
     client.acquire(("x", "7")).release()
     assert kinds(watches[7], 2) == ["granted", "released"]
     for watch in watches:

@@ -83,15 +83,6 @@ def test_a_handler_is_unknown_unless_the_status_file_lists_the_handlers(tmp_path
     assert (stopping.is_handled(status, signal.SIGTERM), stopping.is_handled(status, signal.SIGINT)) == (True, False)
 
 
-def test_a_wait_in_slices_lasts_as_long_as_its_timeout(monkeypatch):
-    """On Windows, Ctrl-C is noticed only between two slices."""
-    poller = Mock(**{"poll.return_value": []})
-    monkeypatch.setattr(green, "native", Mock(WAIT_S_MAX=0.25, get_gevent_hub=lambda: None))
-    monkeypatch.setattr(green, "zmq", Mock(Poller=lambda: poller))
-    green.wait_readable([], 0.625)
-    assert [each.args for each in poller.poll.call_args_list] == [(250,), (250,), (125,)]
-
-
 def test_an_event_can_be_cleared_like_that_of_threading():
     event = green.Event()
     event.set()
