@@ -51,11 +51,11 @@ POLL_INTERVAL_NO_FEED_S: Final = 0.5
 delay of an event, but each poll is a request that goes through the log."""
 
 POLL_INTERVAL_MIN_S: Final = 0.1
-"""The initial poll interval, which doubles each time. It is short because the feed may connect just too late for the
-first event."""
+"""The initial poll interval, which grows fourfold each time. It is short because a subscription may take effect just
+too late for the first event."""
 
 POLL_GRID_S: Final = 0.5
-"""Idle watches poll at multiples of this, so that their requests share packets and log entries."""
+"""Watches poll at multiples of this, or of half their interval, so that requests share packets and log entries."""
 
 RETRY_S: Final = 0.5
 """How long to wait before retrying a failed request."""
@@ -173,7 +173,7 @@ class WatchState:
         """Return the time of the next poll, in seconds on the clock of `now`."""
         interval = self.next_poll_interval()
         at = now + interval
-        return at - at % POLL_GRID_S if interval > 2 * POLL_GRID_S else at
+        return at - at % min(interval / 2, POLL_GRID_S)
 
     def request_poll(self) -> None:
         """Force a poll even though the feed has announced no event."""
@@ -182,7 +182,7 @@ class WatchState:
     def next_poll_interval(self) -> float:
         """Return the seconds until the next poll. The interval grows with each call."""
         interval = self._poll_interval_s
-        self._poll_interval_s = min(2 * interval, POLL_INTERVAL_MAX_S)
+        self._poll_interval_s = min(4 * interval, POLL_INTERVAL_MAX_S)
         return interval if self.has_feed else min(interval, POLL_INTERVAL_NO_FEED_S)
 
     def pop_event(self) -> WatchEvent | None:

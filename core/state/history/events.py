@@ -201,7 +201,7 @@ class History:
 
     def _read_noted(self, page: PageBuilder) -> None:
         """Look only at the events that concern a watched name, for as long as they are in memory."""
-        if (revisions := self._watched.find(page.query, page.cursor)) is None:
+        if not self._items or (revisions := self._watched.find(page.query, page.cursor)) is None:
             return
         for revision in revisions:
             page.scan((), revision - 1)
@@ -255,8 +255,9 @@ class History:
         last = page.cursor + page.revisions_left
         if self._items and page.cursor < self._items[-1].revision:
             page.scan(self._iter_events(page, last), min(self._items[-1].revision, last))
-        if self._items and page.query.namespace and page.query.after <= latest:  # not if it only asks for the revision
-            self._watched.watch(page.query, self._items[-1].revision)
+        query = page.query
+        if query.path or (query.namespace and query.after <= latest):  # not if it only asks for a namespace's revision
+            self._watched.watch(query, self._items[-1].revision if self._items else latest - in_batch)
         self._recent_reads.add(page.query, page.span)
         return page.build(latest)
 

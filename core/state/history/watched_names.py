@@ -7,16 +7,23 @@ quiet name never has to search the archive.
 from collections import OrderedDict
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeAlias
 
 from ...wire.commands import ReadEvents
 from ...wire.events import EventOrRun, expand_runs
 
-NAMES_MAX: Final = 50_000
+BYTES_MAX: Final = 32 * 1024 * 1024
+"""The memory for notes, which is enough for about 50,000 typical names."""
+
+NAME_OVERHEAD_BYTES: Final = 500
+SEGMENT_OVERHEAD_BYTES: Final = 60
+
 REVISIONS_PER_NAME_MAX: Final = 8
 
 UNREAD_REVISIONS_MAX: Final = 200_000
 """A name is forgotten if it is not read for this many revisions. A watch reads its name every five seconds."""
+
+Name: TypeAlias = tuple[str, tuple[str, ...], bool]
 
 
 @dataclass(slots=True)
@@ -28,25 +35,28 @@ class _Notes:
 
 
 class WatchedNames:
-    """Names are kept as hashes, which bounds their size. A collision only makes a reader look at another event."""
+    """The names that have been read lately, each with the revisions of its latest events."""
 
     def __init__(self) -> None:
-        self.notes: OrderedDict[int, _Notes] = OrderedDict()  # the least recently read first
+        self.notes: OrderedDict[Name, _Notes] = OrderedDict()  # the least recently read first
+        self._bytes = 0
         self._depths: set[int] = set()  # of the names that are watched with all below them
 
     def watch(self, query: ReadEvents, latest: int) -> None:
         """Note the events after revision `latest` that concern the query's name."""
-        key = _hash_name(query)
-        self.notes.setdefault(key, _Notes(latest, latest)).read_at = latest
-        self.notes.move_to_end(key)
+        if (name := get_name(query)) not in self.notes:
+            self.notes[name] = _Notes(latest, latest)
+            self._bytes += _measure(name)
+        self.notes[name].read_at = latest
+        self.notes.move_to_end(name)
         if query.below:
             self._depths.add(len(query.path))
-        if len(self.notes) > NAMES_MAX:
-            self.notes.popitem(last=False)
+        while self._bytes > BYTES_MAX:
+            self._forget_oldest()
 
     def find(self, query: ReadEvents, cursor: int) -> list[int] | None:
-        """Return the revisions after `cursor` that may concern the query's name, or None if they are not all known."""
-        notes = self.notes.get(_hash_name(query))
+        """Return the revisions after `cursor` that concern the query's name, or None if they are not all known."""
+        notes = self.notes.get(get_name(query))
         if notes is None or cursor < notes.after:
             return None
         return [revision for revision in notes.revisions if revision > cursor]
@@ -56,15 +66,18 @@ class WatchedNames:
         watched = self.notes
         for event in expand_runs(items):
             for path in (event.path, *event.others):
-                if (key := hash((event.namespace, path, False))) in watched:
-                    _note(watched[key], event.revision)
+                if (notes := watched.get((event.namespace, path, False))) is not None:
+                    _note(notes, event.revision)
                 for depth in self._depths:
-                    if (key := hash((event.namespace, path[:depth], True))) in watched:
-                        _note(watched[key], event.revision)
+                    if (notes := watched.get((event.namespace, path[:depth], True))) is not None:
+                        _note(notes, event.revision)
         while watched and next(iter(watched.values())).read_at < items[-1].revision - UNREAD_REVISIONS_MAX:
-            watched.popitem(last=False)
+            self._forget_oldest()
         if not watched:
             self._depths.clear()
+
+    def _forget_oldest(self) -> None:
+        self._bytes -= _measure(self.notes.popitem(last=False)[0])
 
 
 def _note(notes: _Notes, revision: int) -> None:
@@ -74,5 +87,10 @@ def _note(notes: _Notes, revision: int) -> None:
             notes.after, notes.revisions = notes.revisions[0], notes.revisions[1:]
 
 
-def _hash_name(query: ReadEvents) -> int:
-    return hash((query.namespace, query.path, query.below))
+def get_name(query: ReadEvents) -> Name:
+    return query.namespace, query.path, query.below
+
+
+def _measure(name: Name) -> int:
+    segments = (name[0], *name[1])
+    return NAME_OVERHEAD_BYTES + sum([SEGMENT_OVERHEAD_BYTES + len(segment.encode()) for segment in segments])

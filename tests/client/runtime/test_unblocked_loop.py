@@ -8,6 +8,7 @@ import pytest
 import lessor
 from lessor.client.aio.preparation import Preparation
 from lessor.platforms import native
+from lessor.platforms.event_loops import running_loop_id
 from lessor.transport import resolver
 
 from ...support.shortages import refuse_thread
@@ -18,7 +19,7 @@ class RecordingLock:
         self._lock, self._waits, self.release, self.locked = lock, waits, lock.release, lock.locked
 
     def acquire(self, *, timeout):
-        if timeout and self._lock.locked():
+        if timeout and self._lock.locked() and running_loop_id() is not None:
             self._waits.append("a host name")
         return self._lock.acquire(timeout=timeout)
 
@@ -30,7 +31,7 @@ def test_the_loop_waits_neither_for_a_thread_nor_for_a_host_name(node, client, m
     loop_has_run = threading.Event()
 
     def recording_join(thread, timeout=None):
-        if timeout != 0 and thread.name == "lessor-trial":
+        if timeout != 0 and thread.name == "lessor-trial" and running_loop_id() is not None:
             waits.append("a thread")
         join(thread, timeout)
 

@@ -30,15 +30,25 @@ def test_a_poll_examines_only_the_events_of_its_name_even_if_the_others_have_lef
         assert (page.cursor, page.missed_upto) == (1_000, 0)
 
 
+@pytest.mark.parametrize("after", [0, 2**62], ids=["a poll", "its start"])
+def test_a_name_is_watched_from_its_first_read_even_in_a_new_cluster(after):
+    history = make_history(0, set())
+    for _ in range(2):
+        read(history, watch("plan", after), 0)
+    history.add([make_event(revision, "busy") for revision in range(1, 101)])
+    page, work = read(history, watch("plan", 0), 100)
+    assert (page.cursor, work) == (100, 0)
+
+
 def test_names_are_forgotten_if_they_are_too_many_or_no_longer_read(monkeypatch):
-    monkeypatch.setattr(watched_names, "NAMES_MAX", 3)
+    monkeypatch.setattr(watched_names, "BYTES_MAX", 2_000)
     monkeypatch.setattr(watched_names, "UNREAD_REVISIONS_MAX", 10)
     history = make_history(1, set())
     for name in "abcde":
         read(history, watch(name, 1), 1)
     assert len(history._watched.notes) == 3
     history.add([make_event(revision, "busy") for revision in range(2, 13)])
-    read(history, watch("a", 2**62), 12)  # asks only for the revision
+    read(history, ReadEvents("default", (), True, 2**62, 1), 12)  # asks only for the revision
     assert not history._watched.notes
 
 
