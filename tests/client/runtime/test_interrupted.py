@@ -17,7 +17,6 @@ import pytest
 
 import lessor
 from lessor.actors.embedded import Embedded
-from lessor.client.shared.engine import feed
 
 from ...support.children import read_program
 from ...support.waiting import until
@@ -205,7 +204,6 @@ def test_an_exception_at_any_point_leaves_nothing_held(
         if not interruption.where:
             break  # the call ended before this point
         until(lambda: client.describe("x") == [], f"it is free after an exception in {interruption.where}")
-    feed._contexts.pop(client._connection.protocol, None)  # an interrupted watch leaves it to end with the client
     gc.collect()  # or another test would get the warnings
     assert at > 50, "it was interrupted at many points"
 
