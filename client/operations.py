@@ -6,13 +6,13 @@ This module does no I/O, so the blocking and asyncio clients share it.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from typing import Final, Generic, TypeAlias, TypeVar, cast
+from typing import Final, Generic, Protocol, TypeAlias, TypeVar, cast
 
 from ..core import limits
 from ..core.errors import BadRequest
 from ..core.text import format_name
 from ..core.value import frozen
-from ..core.wire import results
+from ..core.wire import results, versions
 from ..core.wire.commands import (
     ANY_VERSION,
     KEEP,
@@ -30,6 +30,7 @@ from ..core.wire.commands import (
     GetRegister,
     HeldBy,
     ListClaims,
+    ListOverlapping,
     ListRecords,
     NamespaceConfig,
     Operation,
@@ -37,6 +38,7 @@ from ..core.wire.commands import (
     Pin,
     PurgeRegisters,
     PutRegister,
+    ReadClaims,
     ReadEvents,
     ReadRegisters,
     RegisterHasVersion,
@@ -53,6 +55,7 @@ from ..core.wire.events import Event
 from ..core.wire.inspection import Search
 from ..core.wire.labels import split_label
 from ..core.wire.results import (
+    ClaimNumbers,
     ClaimPage,
     ClaimStatus,
     Done,
@@ -74,7 +77,7 @@ from .durations import Duration, to_milliseconds, ttl_to_milliseconds
 from .errors import ServiceBusy, check_result, expect, recommend_call
 from .normalization import normalize
 from .resources import Name, to_path
-from .views import Description, LeaseView, build_description, select_overlapping, to_lease_view
+from .views import Description, Excerpt, LeaseView, build_description, select_overlapping, to_lease_view
 
 T = TypeVar("T")
 InfoT = TypeVar("InfoT")
@@ -88,6 +91,16 @@ _READ_ATTEMPTS_MAX: Final = 6
 UNREACHABLE_REVISION: Final = KEEP - 1
 """Reading the events after it returns only the latest revision, or a refusal."""
 """A revision that is never reached. Reading from it returns the latest revision and no events."""
+
+
+class ClusterView(Protocol):
+    """What the latest response has said about the cluster."""
+
+    @property
+    def anchor(self) -> Anchor: ...
+
+    @property
+    def state_version(self) -> int: ...
 
 
 @frozen
@@ -529,47 +542,94 @@ def list_records(kind: str, namespace: str, info_type: type[InfoT], *, view: Cal
             return views
 
 
-def list_claims(namespace: str, get_anchor: Callable[[], Anchor]) -> Steps[list[LeaseView]]:
+def list_claims(namespace: str, cluster: ClusterView) -> Steps[list[LeaseView]]:
     """Fetch all holders and waiters. Each page is converted with the clock anchor that is current when it arrives."""
     views: list[LeaseView] = []
     cursor = 0
     while True:
         page = expect((yield ListClaims(namespace, cursor, limits.LIST_PAGE_MAX)), ClaimPage)
-        views += _to_lease_views(page, get_anchor())
+        views += _to_lease_views(page, cluster.anchor)
         cursor = page.cursor
         if not cursor:
             return views
 
 
-def list_claims_on(namespace: str, path: tuple[str, ...], get_anchor: Callable[[], Anchor]) -> Steps[list[LeaseView]]:
+def list_claims_on(namespace: str, path: tuple[str, ...], cluster: ClusterView) -> Steps[list[LeaseView]]:
     """Fetch the holders and waiters of a path, and of the paths that overlap it."""
     page = expect((yield Describe(namespace, path)), ClaimPage)
-    return (yield from _complete_page(page, namespace, path, get_anchor))
+    return (yield from _complete_page(page, namespace, path, cluster))
 
 
-def describe_path(namespace: str, path: tuple[str, ...], get_anchor: Callable[[], Anchor]) -> Steps[Description]:
+def list_first_holders(namespace: str, path: tuple[str, ...], cluster: ClusterView) -> Steps[list[LeaseView]]:
+    """Fetch the holders on the first page of `list_claims_on`. An exclusive holder of the path is always among them."""
+    page = expect((yield Describe(namespace, path)), ClaimPage)
+    return [to_lease_view(info, cluster.anchor) for info in page.claims if info.token]
+
+
+def describe_path(namespace: str, path: tuple[str, ...], cluster: ClusterView) -> Steps[Description]:
     """Fetch the same claims as `list_claims_on`, along with everything else that the service knows about the path."""
     page = expect((yield Describe(namespace, path)), ClaimPage)
-    clock_ms = get_anchor().clock_ms
-    views = yield from _complete_page(page, namespace, path, get_anchor)
+    clock_ms = cluster.anchor.clock_ms
+    views = yield from _complete_page(page, namespace, path, cluster)
     (path_info,) = page.path_info
     return build_description(views, path_info, clock_ms)
 
 
+def excerpt_path(namespace: str, path: tuple[str, ...], cluster: ClusterView) -> Steps[Excerpt]:
+    """Like `describe_path`, but past a page of holders and a page of waiters, the claims may be only counted."""
+    page = expect((yield Describe(namespace, path)), ClaimPage)
+    clock_ms, (path_info,) = cluster.anchor.clock_ms, page.path_info
+    if not page.cursor or cluster.state_version < versions.OVERLAP_LISTINGS:
+        views = yield from _complete_page(page, namespace, path, cluster)
+        return Excerpt.of(build_description(views, path_info, clock_ms))
+    views = _to_lease_views(page, cluster.anchor)
+    found = expect((yield ListOverlapping(namespace, path, 0, limits.LIST_PAGE_MAX)), ClaimNumbers)
+    views += select_overlapping((yield from _read_claims(namespace, path, [found], views, cluster)), path)
+    listed = Excerpt.of(build_description(views, path_info, clock_ms))  # some may have ended before they were counted
+    return Excerpt(listed.description, max(listed.held, found.held), max(listed.waiting, found.waiting))
+
+
 def _complete_page(
-    page: ClaimPage, namespace: str, path: tuple[str, ...], get_anchor: Callable[[], Anchor]
+    page: ClaimPage, namespace: str, path: tuple[str, ...], cluster: ClusterView
 ) -> Steps[list[LeaseView]]:
     """Return the claims in a response to `Describe`, followed by those that did not fit in it.
 
-    `Describe` does not sort by claim number, so `ListClaims` cannot continue from its cursor. Finding the remaining
-    claims therefore takes a listing of the whole namespace.
+    `Describe` does not sort by claim number, so nothing can continue from its cursor. A cluster that is too old to list
+    the numbers of the remaining claims must list the whole namespace.
     """
-    views = _to_lease_views(page, get_anchor())
+    views = _to_lease_views(page, cluster.anchor)
     if not page.cursor:
         return views
-    known = {view.claim for view in views}
-    listed = yield from list_claims(namespace, get_anchor)
-    return views + select_overlapping([view for view in listed if view.claim not in known], path)
+    if cluster.state_version < versions.OVERLAP_LISTINGS:
+        known = {view.claim for view in views}
+        rest = [view for view in (yield from list_claims(namespace, cluster)) if view.claim not in known]
+    else:
+        rest = yield from _read_claims(namespace, path, (yield from _list_overlapping(namespace, path)), views, cluster)
+    return views + select_overlapping(rest, path)
+
+
+def _list_overlapping(namespace: str, path: tuple[str, ...]) -> Steps[list[ClaimNumbers]]:
+    pages: list[ClaimNumbers] = []
+    cursor = 0
+    while True:
+        pages.append(expect((yield ListOverlapping(namespace, path, cursor, limits.CLAIMS_SEARCH_MAX)), ClaimNumbers))
+        if not (cursor := pages[-1].cursor):
+            return pages
+
+
+def _read_claims(
+    namespace: str, path: tuple[str, ...], found: list[ClaimNumbers], known: list[LeaseView], cluster: ClusterView
+) -> Steps[list[LeaseView]]:
+    """Fetch each of the claims that were found, unless it is known or has ended."""
+    wanted = {number for page in found for number in (*page.holders, *page.waiters)}
+    numbers = sorted(wanted - {view.claim for view in known})
+    views: list[LeaseView] = []
+    start = 0
+    while batch := tuple(numbers[start : start + limits.LIST_PAGE_MAX]):
+        page = expect((yield ReadClaims(namespace, path, batch)), ClaimPage)
+        views += _to_lease_views(page, cluster.anchor)
+        start += batch.index(page.cursor) + 1 if page.cursor else len(batch)
+    return views
 
 
 def _to_lease_views(page: ClaimPage, anchor: Anchor) -> list[LeaseView]:

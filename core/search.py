@@ -6,7 +6,7 @@ search. A slice has thousands of records, so each filter is a single comprehensi
 
 import heapq
 from collections.abc import Callable
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from .bookkeeping import Listing
@@ -135,12 +135,11 @@ def _filter_claims(claims: list[Any], query: Search) -> list[Any]:
 def select_rows(rows: list[Any], query: Search, get_key: KeyFunction, count: int) -> list[Any]:
     """Return the first `count` rows between the query's bounds, in its sort order."""
     lower, upper = (query.before, query.after) if query.descending else (query.after, query.before)
-    for key in map(to_key, lower):
-        rows = [row for row in rows if get_key(row) > key]
-    for key in map(to_key, upper):
-        rows = [row for row in rows if get_key(row) < key]
+    low, high = to_key(lower[0]) if lower else (-1, (), 0), to_key(upper[0]) if upper else (INT_MAX + 1, (), 0)
     # Rows tend to be in ascending order, and a heap is fastest if the best rows come first.
-    return heapq.nlargest(count, reversed(rows), get_key) if query.descending else heapq.nsmallest(count, rows, get_key)
+    ordered = reversed(rows) if query.descending else rows
+    keyed = ((key, row) for row in ordered if low < (key := get_key(row)) < high)  # a key costs more than all the rest
+    return [row for _, row in (heapq.nlargest if query.descending else heapq.nsmallest)(count, keyed, itemgetter(0))]
 
 
 def to_key(key: SortKey) -> Key:

@@ -48,6 +48,7 @@ from .commands import (
     KeepAlive,
     ListClaims,
     ListMarks,
+    ListOverlapping,
     ListRecords,
     ListTombstones,
     NamespaceConfig,
@@ -58,6 +59,7 @@ from .commands import (
     Ping,
     PurgeRegisters,
     PutRegister,
+    ReadClaims,
     ReadEvents,
     ReadRegisters,
     ReadResult,
@@ -304,6 +306,13 @@ def _check_operation_on_path(operation: Any) -> None:
             check_holder(holder)
         case RegisterHasVersion(_, _, version):
             _check_version(version)
+        case ListOverlapping(_, _, after, limit):
+            _check_number("claim", after)
+            _check_range("page size", limit, 1, limits.CLAIMS_SEARCH_MAX)
+        case ReadClaims(_, _, numbers):
+            _check_range("the number of claims", len(numbers), 1, limits.LIST_PAGE_MAX)
+            for number in numbers:
+                _check_number("claim", number)
         case Describe() | DeleteSemaphore() | GetRegister() | PathIsFree():
             pass
         case _:

@@ -5,7 +5,7 @@ from random import Random
 
 from lessor.core import limits
 from lessor.core.wire.codec import INT_MAX
-from lessor.core.wire.commands import Inspection
+from lessor.core.wire.commands import Inspection, ListOverlapping, Query, ReadClaims
 from lessor.core.wire.inspection import (
     SORT_ORDERS,
     Bound,
@@ -18,7 +18,7 @@ from lessor.core.wire.inspection import (
 )
 
 
-def random_inspection(rng: Random, namespace: str, path: tuple[str, ...], claims: Sequence[int]) -> Inspection:
+def random_inspection(rng: Random, namespace: str, path: tuple[str, ...], claims: Sequence[int]) -> Inspection | Query:
     """Return a query that may refer to this path or to one of these claims."""
 
     def number() -> int:
@@ -52,6 +52,8 @@ def random_inspection(rng: Random, namespace: str, path: tuple[str, ...], claims
             search,
             search,
             ListBlockers(rng.choice((*claims, number()))),
+            ListOverlapping(namespace, path, number(), rng.choice((1, limits.CLAIMS_SEARCH_MAX))),
+            ReadClaims(namespace, path, (*claims[-20:], number())),
             ReadTimeline(scope, rng.choice((1, 2, limits.TIMELINE_LANES_MAX)), rng.choice(((), path))),
             ReadActivity(scope, rng.choice((1, 7, 60))),
         )

@@ -49,6 +49,10 @@ def work_together(first, second, name):
     pool_names = [f"{name} a", f"{name} b"]
     with first.lock_any(pool_names) as one, second.lock_any(pool_names) as other:
         assert {one.name, other.name} == set(pool_names)
+    members = [first.party((name, "party")).join(bytes(60_000)) for _ in range(7)]  # too much for one response
+    assert [member.token for member in second.party((name, "party")).members()] == [one.token for one in members]
+    for member in members:
+        member.release()
 
 
 @pytest.mark.parametrize("order", [(1, 2, 3), (3, 2, 1)], ids=["leader first", "leader last"])

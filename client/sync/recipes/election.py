@@ -158,7 +158,7 @@ class Election(Recipe):
 
     def leader(self, *, timeout: Duration | None = None) -> Leader | None:
         """Return the current leader, or None if there is none."""
-        return find_leader(self._client.describe(self._name, timeout=timeout), self._name)
+        return find_leader(self._client._list_first_holders(self._name, timeout), self._name)
 
     def candidates(self, *, timeout: Duration | None = None) -> list[Leader]:
         """Return the leader, followed by the waiting candidates in queue order. A waiter's `token` is 0."""

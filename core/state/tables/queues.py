@@ -36,6 +36,9 @@ NO_BLOCKER = 0
 _EMPTY: Final[Any] = OrderedDict()
 """Shared empty dict, replaced before the first insertion. This saves allocations, since most paths are uncontended."""
 
+_PATHS_PER_BATCH: Final = 2_000
+"""How many paths `copy_overlapping` visits at a time, which takes about a millisecond."""
+
 _NOBODY, _READERS, _WRITERS = range(3)
 """The demand for a path: who is waiting for it. Waiting readers conflict with the holders that are not readers. Any
 other waiter counts as a writer, and conflicts with all holders."""
@@ -391,6 +394,32 @@ class Queues:
         if self._pools is not None:
             yield from heapq.merge(*self._pools.queues_overlapping(path))
 
+    def copy_overlapping(self, path: tuple[str, ...]) -> Iterator[tuple[list[int], int]]:
+        """Yield the claims of `overlapping` in batches, in no order, each with the number of paths visited for it.
+
+        The queues may change between batches. A claim that overlaps the path throughout is never missed: the waiters
+        are copied first, and a holder keeps its nodes in the trie.
+        """
+        nodes = [self._root]
+        for segment in path:
+            if (child := nodes[-1].children.get(segment)) is None:
+                break
+            nodes.append(child)
+        queues: list[dict[int, Any]] = [queue for node in nodes for queue in (node.held, node.waiting)]
+        pending: list[_Node] = []
+        if len(nodes) > len(path):
+            queues += nodes[-1].observers, nodes[-1].below_waiting
+            pending += nodes[-1].children.values() if nodes[-1].below_held else ()
+        if self._pools is not None:
+            queues += self._pools.queues_overlapping(path)
+        yield _copy_claims(queues), len(queues)
+        while batch := pending[-_PATHS_PER_BATCH:]:
+            del pending[-_PATHS_PER_BATCH:]
+            for node in batch:
+                if node.below_held:
+                    pending += node.children.values()
+            yield _copy_claims([node.held for node in batch]), len(batch)
+
     def count_ahead(self, claim: int, resources: tuple[Resource, ...], count_max: int) -> int:
         """Return the number of waiters ahead of a claim that are not passed over, capped at `count_max`."""
         overlapping = itertools.chain.from_iterable([self._overlapping_queues(item.path) for item in resources])
@@ -744,6 +773,11 @@ def _holders_between(node: _Node, old_demand: int, new_demand: int) -> Iterator[
     if (readers and node.shared) or (others and len(node.held) > node.shared):
         for holder, resource in node.held.items():
             yield holder if (readers if resource.mode == READ else others) else NO_BLOCKER
+
+
+def _copy_claims(queues: list[dict[int, Any]]) -> list[int]:
+    """Ignoring the order of an `OrderedDict` makes this several times as fast."""
+    return list(itertools.chain.from_iterable(map(dict.keys, queues)))
 
 
 def _claims_below(node: _Node) -> Iterator[int]:

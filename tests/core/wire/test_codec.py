@@ -256,6 +256,9 @@ orphaned unresponsive_since_ms windows_ms queues verifier
 248 BindSession verifier
 249 ReportDeaths secrets
 250 DeathsReported refused is_complete
+251 ListOverlapping namespace path after limit
+252 ReadClaims namespace path numbers
+253 ClaimNumbers holders waiters held waiting cursor
 """
 """Codes used on disk and on the wire. Lines may be added, but a released code never changes its meaning."""
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from lessor.client.sansio.search import Matches, PageMerger
+from lessor.client.sansio.search import Matches, PageMerger, is_in_scan_order
 from lessor.core import limits
 from lessor.core.bookkeeping import Listing
 from lessor.core.search import get_key_function
@@ -21,6 +21,7 @@ from lessor.core.wire.commands import (
     ListRecords,
     NamespaceConfig,
     OpenSession,
+    Release,
     ResizeSemaphore,
 )
 from lessor.core.wire.inspection import SORT_ORDERS, ListBlockers, Search, SortKey
@@ -34,14 +35,11 @@ from ...support.access import is_refused
 from ...support.timelines import Service
 
 
-def search(service: Service, query: Search, key_name: str = "") -> Matches:
-    merger, cursor = PageMerger(query), 0
-    while True:
-        page = service.query(replace(query, before=merger.bound, cursor=cursor), key_name)
-        merger.add(page)
-        cursor = page.cursor
-        if not cursor:
-            return merger.result()
+def search(service: Service, query: Search, key_name: str = "", count: int = 0) -> Matches:
+    merger = PageMerger(query, count or query.limit)
+    while request := merger.request:
+        merger.add(service.query(request, key_name))
+    return merger.result()
 
 
 def blockers(service: Service, status: Any, key_name: str = "") -> list[tuple[int, str, str, str]]:
@@ -68,7 +66,12 @@ def test_small_slices_and_pages_add_up_to_the_full_listing(
             service.session()
             service.execute(service.admin, CreateSemaphore(f"n{index}", ("s",), 1 + index % 3, b""))
     queries = [Search(kind, sort, descending) for sort in SORT_ORDERS[kind]]
-    expected = [service.query(query).rows for query in queries]
+    expected = [search(service, query).rows for query in queries]
+    kinds = (kind, "ephemeral_semaphores") if kind == "semaphores" else (kind,)
+    for query, rows in zip(queries, expected, strict=True):
+        parts = [service.query(replace(query, kind=one)).rows for one in kinds]
+        assert sum(map(len, parts)) == len(rows)
+        assert all(list(part) == [row for row in rows if row in part] for part in parts)
     for name, value in {"CLAIMS_SEARCH_MAX": 7, "LIST_SEARCH_MAX": 3, "PAGE_BYTES": 10}.items():
         monkeypatch.setattr(limits, name, value)
     for query, rows in zip(queries, expected, strict=True):
@@ -80,6 +83,31 @@ def test_small_slices_and_pages_add_up_to_the_full_listing(
             matches = search(service, replace(query, limit=4, after=(matches.last,)))
             found += matches.rows
         assert (found, matches.total) == (list(rows), len(rows))
+        for count in () if is_in_scan_order(query) else (len(rows) - 1, len(rows), len(rows) + 1):
+            matches = search(service, query, count=count)
+            assert (matches.rows, matches.total) == (list(rows[:count]), len(rows))
+            assert (matches.last is not None) == (count < len(rows))
+
+
+@pytest.mark.parametrize("change", ["larger slices", "smaller slices", "releases"])
+def test_a_sorted_listing_misses_nothing_if_its_slices_move(change: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    service = Service()
+    names = Random(1).sample(range(100, 160), 60)
+    leases = {name: service.acquire("anna", str(name)) for name in names}
+    for name, value in {"CLAIMS_SEARCH_MAX": 20, "LIST_PAGE_MAX": 3, "STALE_ENTRIES_MIN": -60}.items():
+        monkeypatch.setattr(limits, name, value)
+    merger = PageMerger(Search("claims", "name"), 100)
+    for _ in range(3):
+        merger.add(service.query(merger.request))
+    if change == "releases":
+        for name in [name for name in names[:30] if name > 140]:
+            service.execute(service.admin, Release(leases.pop(name).token))
+        service.state.claims.prune()
+    else:
+        monkeypatch.setattr(limits, "CLAIMS_SEARCH_MAX", 33 if change == "larger slices" else 7)
+    while request := merger.request:
+        merger.add(service.query(request))
+    assert [int(row.path[0]) for row in merger.result().rows] == sorted(leases)
 
 
 def test_slices_grow_while_a_page_in_claim_order_is_not_full(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -124,7 +152,7 @@ def test_rows_and_totals_include_only_what_a_key_may_see() -> None:
     service.execute(service.admin, CreateSemaphore("n", ("secret", "pool"), 1, b""))
     for path in [("a", "b", "c"), ("secret", "x")] * 2:
         service.acquire("anna", Resource(path, Mode.COUNT, 1, 1))
-    totals = {"claims": 2, "queues": 1, "ephemeral_semaphores": 1}
+    totals = {"claims": 2, "queues": 1, "semaphores": 1, "ephemeral_semaphores": 1}
     for kind, (sort, *_) in SORT_ORDERS.items():
         assert is_refused(service.query(Search(kind, sort), "eve"))
         if kind in ("sessions", "namespaces"):  # they need a right on a whole namespace
