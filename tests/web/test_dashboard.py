@@ -186,6 +186,22 @@ def test_readers_do_not_look_like_a_double_grant(page: Page, visit: Visit, enque
 
 
 @pytest.mark.deep
+def test_a_crowded_name_shows_one_page_and_counts_all(
+    page: Page, visit: Visit, enqueue: Enqueue, connect: Connect
+) -> None:
+    client = connect("reader")
+    for _ in range(110):
+        client.acquire(lessor.read("crowd"))
+    enqueue(connect("writer"), "crowd")
+    visit("lock?path=crowd")
+    page.wait_for("#availability", "Shared by 110 readers.", "1 waiter in the queue.")
+    page.wait_for("#holders", "The first 100 of 110.")
+    page.wait_for("#waiters", "writer")
+    page.click("#holders button")
+    page.wait_for("dialog", "109 other leases will still be held.")
+
+
+@pytest.mark.deep
 def test_a_held_lock_is_found_in_any_spelling_and_never_called_free(page: Page, visit: Visit, connect: Connect) -> None:
     connect("migrator").acquire(lessor.write("users", "42"))
     connect("reporter", "staging").acquire("report")

@@ -155,6 +155,8 @@ _BY_OBJECT: Final = {
         "throttled": "The calls that wait for this name's rate limit, up to 2,000. They are not in `leases`.",
         "standbys": "The `claim` numbers of the waiters that are replicas of a spread, queued for its planner's lock.",
         "leases": "The holders, then the waiters in order, then leases on overlapping paths. A mark is listed too.",
+        "held": "The number of holders that `leases` has without a `limit`.",
+        "waiting": "The number of waiters that `leases` has without a `limit`.",
         "lapsed": "A lease that recently ended without being released, if any.",
         "register_version": "The version of the name's register, if it has one.",
         "mark": "The name's mark, if it has one.",

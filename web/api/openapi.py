@@ -279,6 +279,8 @@ SCHEMAS: Final[dict[str, Schema]] = {
         path=PATH,
         namespace=STRING,
         leases=_array(_ref("Lease")),
+        held=INTEGER,
+        waiting=INTEGER,
         closed_for=NUMBER,
         lapsed=_nullable(_object(holder=STRING, token=INTEGER, why=STRING, ended_ago=NUMBER, held_for=NUMBER)),
         pins=_array(STRING),
@@ -418,6 +420,12 @@ def _count(maximum: int, default: int) -> Schema:
     return INTEGER | {"minimum": 1, "maximum": maximum, "default": default}
 
 
+NAME_LIMIT_PARAM: Final = (
+    "limit",
+    INTEGER | {"minimum": 1, "maximum": limits.LIST_PAGE_MAX},
+    "List only this many holders, and as many waiters besides the `standbys`. By default, all are listed.",
+)
+
 SCOPE_PARAMS: Final = (
     NAMESPACE_PARAM,
     NAME_PARAM,
@@ -451,6 +459,11 @@ DESCRIPTIONS: Final = {
         "locks (`.ready`, `.idempotency/N`, `lessor-adopt/ID` and the records in `lessor-web`), unless `namespace`, "
         "`name`, `path` or `search` names them. They also omit the replicas of a spread that queue for its "
         "planner's lock `NAME/plan`, unless `path` or `search` spells out that lock."
+    ),
+    "describeName": (
+        "With more than 500 holders and waiters, this is not an atomic snapshot. With `limit` and "
+        "`Cache-Control: max-stale`, the response for such a name may be cached, and can be 10 seconds old with "
+        "100,000 leases."
     ),
     "listWork": (
         "The list comes from the server's latest reading. A single name is read anew, unless the request has "
@@ -560,7 +573,7 @@ def build_spec() -> Schema:
                     "describeName",
                     "Get a name's holders, its waiters, and anything else that blocks it.",
                     "Name",
-                    query=(NAMESPACE_PARAM, NAME_PARAM, PATH_PARAM),
+                    query=(NAMESPACE_PARAM, NAME_PARAM, PATH_PARAM, NAME_LIMIT_PARAM),
                 )
             },
             "/api/ready": {

@@ -33,20 +33,15 @@ const EVENT_MARGIN_MS = 30_000;
 
 export function lockPage() {
   const asked = { namespace: getParam("namespace"), path: getAllParams("path") };
-  const details = poll(`name?${lockKey(asked)}`);
+  const details = poll(`name?${lockKey(asked)}&limit=${MAX_ROWS + 1}`); // one of them may be a mark
   const lock = { ...asked, namespace: asked.namespace || details.data?.namespace || "" }; // the server has a default
   const log = followEvents(lockKey(lock));
   const reading = lock.namespace ? pollWork(lock, { isOptional: true }) : null; // "" would mean every namespace
   const isWork = reading?.data?.work.length > 0;
   const evidence = { isUsed: isWork || log.events.length > 0, mayBeWork: !reading || mayHaveOmissions(reading) };
   const notice = retain(`notice ${lockKey(lock)}`, () => ({ text: "" }));
-  const mark = details.data?.mark; // the API also lists it as a lease, for older programs
-  const holders = details.data?.leases.filter((lease) => !lease.waiting && lease.token !== mark?.token) ?? [];
-  // Replicas that stand by to plan a spread are listed only on the page of the lock for which they queue.
-  const isOmitted = (lease) => details.data.standbys.includes(lease.claim) && !pathsEqual(lease.path, lock.path);
-  const queued = details.data?.leases.filter((lease) => lease.waiting && !isOmitted(lease)) ?? [];
-  const waiters = [...queued, ...(details.data?.throttled ?? [])];
-  const explained = Math.round(Number(getParam("why"))) || waiters[0]?.claim;
+  const { holders, waiters } = groupClaims(details.data, lock);
+  const explained = Math.round(Number(getParam("why"))) || waiters.rows[0]?.claim;
   const explanation = explained
     ? html`<div class="scrolls">${blockerChain(explained, { lock })}</div>`
     : whenLoaded(details, () => emptyState("Nobody is waiting."));
@@ -57,7 +52,7 @@ export function lockPage() {
     redraw();
   };
   const onBreak = (lease) =>
-    showBreakDialog(lease, { otherHolders: holders.length - 1, waiters: waiters.length, onBroken });
+    showBreakDialog(lease, { otherHolders: holders.total - 1, waiters: waiters.total, onBroken });
   const content = html`
     <header class="page-header">
       <h1 id="name">${formatPath(lock.path)}</h1>
@@ -92,6 +87,21 @@ export function lockPage() {
   return { title: formatPath(lock.path), section: isWork ? "work" : "leases", content };
 }
 
+/** Return the holders and the waiters, each as the `rows` that were fetched and their `total` number. */
+function groupClaims(details, lock) {
+  const { leases = [], throttled = [], standbys, mark, held = 0, waiting = 0 } = details ?? {};
+  const group = (claims, total, isOmitted, others) => {
+    const rows = claims.filter((lease) => !isOmitted(lease));
+    return { rows: [...rows, ...others], total: total - claims.length + rows.length + others.length };
+  };
+  const isMark = (lease) => lease.token === mark?.token; // the API also lists it as a lease, for older programs
+  // Replicas that stand by to plan a spread are listed only on the page of the lock for which they queue.
+  const isStandby = (lease) => standbys.includes(lease.claim) && !pathsEqual(lease.path, lock.path);
+  const granted = leases.filter((lease) => !lease.waiting);
+  const queued = leases.filter((lease) => lease.waiting);
+  return { holders: group(granted, held, isMark, []), waiters: group(queued, waiting, isStandby, throttled) };
+}
+
 /** Return the part of a lease that concerns this name. It may be on a path above or below it. */
 function findResource(lease, lock) {
   const find = (matches) => lease.resources.find(({ path }) => matches(path, lock.path));
@@ -103,18 +113,18 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
   const { closed_for, lapsed, pins, semaphore, register_version, mark, rate_limit, standbys } = details;
   const notes = [
     rate_limit && describeRateLimit(rate_limit),
-    waiters.length > details.throttled.length && `${formatCount(waiters.length, "waiter")} in the queue.`,
+    waiters.total > details.throttled.length && `${formatCount(waiters.total, "waiter")} in the queue.`,
     standbys.length > 0 && `${formatCount(standbys.length, "replica")} standing by to plan a spread, which is normal.`,
     pins.length > 0 && `Pinned by ${pins.join(", ")}, so its leases do not expire.`,
     closed_for > 0 &&
       `Unavailable for another ${formatDuration(closed_for)} because of a lock delay or a restore.`,
     lapsed && `${lapsed.holder} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
   ];
-  const isFree = !holders.length && !waiters.length && !closed_for && !mark;
+  const isFree = !holders.total && !waiters.total && !closed_for && !mark;
   const isKnown = Boolean(isUsed || lapsed || pins.length || semaphore || register_version || rate_limit);
   const verdict = isFree
     ? unheldVerdict(lock, isKnown, mayBeWork)
-    : html`<p class="verdict">${holders.length ? describeHolders(holders, lock) : "The lock is not held."}</p>`;
+    : html`<p class="verdict">${holders.total ? describeHolders(holders, lock) : "The lock is not held."}</p>`;
   return html`
     ${mark ? markVerdict(mark) : verdict}
     ${semaphore ? html`<p>Units in use: ${fillLevel(semaphore)}</p>` : nothing}
@@ -123,16 +133,19 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
 }
 
 /** Several holders are never a double grant, so say what allows them to coexist. */
-function describeHolders(holders, lock) {
-  const resources = holders.map((lease) => findResource(lease, lock));
-  if (holders.length === 1) {
-    const [{ holder, held_for }, resource] = [holders[0], resources[0]];
+function describeHolders({ rows, total }, lock) {
+  const resources = rows.map((lease) => findResource(lease, lock));
+  if (total === 1 && rows.length) {
+    const [{ holder, held_for }, resource] = [rows[0], resources[0]];
     const place = resource.isElsewhere ? ` on ${formatPath(resource.path)}` : "";
     return `Held by ${holder} (${formatMode(resource)}${place}) for ${formatDuration(held_for)}.`;
   }
-  const count = formatNumber(holders.length);
-  if (resources.every(({ mode }) => mode === "read")) return `Shared by ${count} readers.`;
-  if (resources.every(({ mode }) => mode === "count")) return `${count} holders share the units of this semaphore.`;
+  const count = formatNumber(total);
+  // Leases on the name itself limit the modes of those that were not fetched. Leases on other paths do not.
+  const isTelling = total === rows.length || resources.some(({ isElsewhere }) => !isElsewhere);
+  const allAre = (wanted) => isTelling && resources.every(({ mode }) => mode === wanted);
+  if (allAre("read")) return `Shared by ${count} readers.`;
+  if (allAre("count")) return `${count} holders share the units of this semaphore.`;
   return `${count} leases are held on different paths or in compatible modes.`;
 }
 
@@ -156,12 +169,12 @@ function othersColumn(lock) {
   return { title: "Together with", cell };
 }
 
-function claimsTable(columns, leases, lock, empty) {
+function claimsTable(columns, { rows: leases, total }, lock, empty) {
   const hasOthers = leases.some((lease) => lease.resources.length > 1);
   const allColumns = [HOLDER, modeColumn(lock), ...(hasOthers ? [othersColumn(lock)] : []), ...columns];
   return html`
     ${table({ columns: allColumns, rows: leases.slice(0, MAX_ROWS), key: claimKey, empty })}
-    ${leases.length > MAX_ROWS ? truncationNote(leases.length, lock) : nothing}
+    ${total > MAX_ROWS ? truncationNote(total, lock) : nothing}
   `;
 }
 
