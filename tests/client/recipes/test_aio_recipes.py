@@ -156,7 +156,7 @@ def test_a_stable_leadership_can_be_entered_again_and_ends_when_its_watch_fails(
     run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def body(client: Client) -> None:
-        async def fail(_: object, **__: object) -> None:
+        async def fail(*_: object) -> None:
             raise BadRequest("of a service that is of another version")
 
         scope = client.stable_leadership("e")
@@ -167,7 +167,7 @@ def test_a_stable_leadership_can_be_entered_again_and_ends_when_its_watch_fails(
         leading = await client.election("e").campaign()
         with pytest.raises(LeadershipChanged, match="of another version"):  # noqa: PT012
             async with scope:
-                monkeypatch.setattr(client, "describe", fail)
+                monkeypatch.setattr(client, "_list_first_holders", fail)
                 await leading.resign()
                 await soon(asyncio.Event().wait())
 

@@ -217,12 +217,12 @@ def test_a_stable_leadership_can_be_entered_again(one: lessor.Client, other: les
 def test_a_stable_leadership_ends_when_its_watch_fails(
     one: lessor.Client, other: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fail(_: object, **__: object) -> None:
+    def fail(*_: object) -> None:
         raise BadRequest("of a service that is of another version")
 
     leading, scope = one.election("e").campaign(), other.stable_leadership("e")
     with pytest.raises(LeadershipChanged, match="of another version"), scope:  # noqa: PT012
-        monkeypatch.setattr(other, "describe", fail)
+        monkeypatch.setattr(other, "_list_first_holders", fail)
         leading.resign()
         assert scope.changed.wait(SOON_S)
 
