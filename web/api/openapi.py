@@ -279,8 +279,6 @@ SCHEMAS: Final[dict[str, Schema]] = {
         path=PATH,
         namespace=STRING,
         leases=_array(_ref("Lease")),
-        held=INTEGER,
-        waiting=INTEGER,
         closed_for=NUMBER,
         lapsed=_nullable(_object(holder=STRING, token=INTEGER, why=STRING, ended_ago=NUMBER, held_for=NUMBER)),
         pins=_array(STRING),
@@ -290,6 +288,8 @@ SCHEMAS: Final[dict[str, Schema]] = {
         rate_limit=_nullable(
             _object(units=INTEGER, waiting=INTEGER, per=_nullable(NUMBER), next_free_in=_nullable(NUMBER))
         ),
+        held=INTEGER,
+        waiting=INTEGER,
         standbys=_array(INTEGER),
         throttled=_array(_ref("Lease")),
         warnings=_array(STRING),
