@@ -5,7 +5,6 @@ import os
 import subprocess
 import sys
 import time
-from dataclasses import replace
 from itertools import chain, repeat
 from types import SimpleNamespace
 from unittest.mock import DEFAULT, AsyncMock, Mock
@@ -76,9 +75,9 @@ def test_a_call_whose_period_has_run_leaves_the_lock_to_hosts_in_the_next_period
 
 def test_a_call_with_a_timeout_outwaits_an_outage(client, monkeypatch):
     def fail_once():
-        monkeypatch.setattr(markers, "find_start", Mock(side_effect=chain([outage], repeat(DEFAULT)), wraps=find_start))
+        monkeypatch.setattr(markers, "find_mark_age_ms", Mock(side_effect=chain([outage], repeat(DEFAULT)), wraps=find))
 
-    outage, find_start = lessor.Unavailable("down", indefinite=False), markers.find_start
+    outage, find = lessor.Unavailable("down", indefinite=False), markers.find_mark_age_ms
     fail_once()
     with pytest.raises(lessor.Unavailable):
         run(client)
@@ -204,15 +203,14 @@ def has_started(request, client, endpoints, monkeypatch):
 def test_only_an_early_call_waits_for_the_next_period(
     client, wall, monkeypatch, has_started, early_ms, age_s, stall_ms, waits
 ):
-    def find_aged(_client, path, find=markers.find_start):
+    def find_aged(_client, path, find=markers.find_mark_age_ms):
         wall.ms = next_ms - early_ms + stall_ms
-        start = find(client, path)
-        return start and replace(start, held_for=age_s)
+        return None if find(client, path) is None else 1000 * age_s
 
     assert run(client)
     next_ms, slept = wall.ms + HOUR_MS, []
     for module, connection, mock in (markers, BlockingConnection, Mock), (aio_markers, AsyncConnection, AsyncMock):
-        monkeypatch.setattr(module, "find_start", mock(side_effect=find_aged))
+        monkeypatch.setattr(module, "find_mark_age_ms", mock(side_effect=find_aged))
         monkeypatch.setattr(connection, "sleep", mock(side_effect=slept.append))
     wall.ms = next_ms - early_ms
     assert (has_started(), slept) == (bool(waits), waits)
@@ -226,15 +224,14 @@ def test_only_an_early_call_waits_for_the_next_period(
 def sleep(client, wall, monkeypatch):
     """Moves to the end of a period whose runs are old, and returns the mock that replaces an early call's wait."""
 
-    def find_aged(_client, path, find=markers.find_start):
-        start = find(client, path)
-        return start and replace(start, held_for=3599)
+    def find_aged(_client, path, find=markers.find_mark_age_ms):
+        return None if find(client, path) is None else 3_599_000
 
     assert run(client)
     wall.ms += HOUR_MS - 300
     sleep = Mock()
     for module, connection, mock in (markers, BlockingConnection, Mock), (aio_markers, AsyncConnection, AsyncMock):
-        monkeypatch.setattr(module, "find_start", mock(side_effect=find_aged))
+        monkeypatch.setattr(module, "find_mark_age_ms", mock(side_effect=find_aged))
         monkeypatch.setattr(connection, "sleep", mock(side_effect=sleep))
     return sleep
 

@@ -16,6 +16,7 @@ import lessor
 import lessor.recipes.aio
 from lessor.cli.app import main as run_command
 from lessor.cli.commands.lock import command, recording
+from lessor.client import operations
 from lessor.client.aio.connection import AsyncConnection
 from lessor.client.sansio.work.job_record import decode_record, to_record_path
 from lessor.client.sync.connection import BlockingConnection
@@ -136,6 +137,14 @@ def test_a_call_waits_for_a_run_and_takes_over_if_that_fails(call, client):
     assert call(succeed, timeout=0) is SKIPPED
     when_queued(client, running.release)
     assert call(succeed) is True
+
+
+@in_python
+def test_a_call_does_not_list_the_others_that_wait(call, monkeypatch):
+    """The cost of each would otherwise grow with their number."""
+    listing = Mock(wraps=operations.list_claims_on)
+    monkeypatch.setattr(operations, "list_claims_on", listing)
+    assert [call(succeed), call(fail), listing.call_count] == [True, SKIPPED, 0]
 
 
 def test_a_call_that_has_waited_for_a_success_is_skipped(call, client, background):
