@@ -40,7 +40,7 @@ class WatchedNames:
     def __init__(self) -> None:
         self.notes: OrderedDict[Name, _Notes] = OrderedDict()  # the least recently read first
         self._bytes = 0
-        self._depths: set[int] = set()  # of the names that are watched with all below them
+        self._depths: dict[int, None] = {}  # of the names that are watched with all below them
 
     def watch(self, query: ReadEvents, latest: int) -> None:
         """Note the events after revision `latest` that concern the query's name."""
@@ -50,7 +50,7 @@ class WatchedNames:
         self.notes[name].read_at = latest
         self.notes.move_to_end(name)
         if query.below:
-            self._depths.add(len(query.path))
+            self._depths[len(query.path)] = None
         while self._bytes > BYTES_MAX:
             self._forget_oldest()
 
