@@ -11,10 +11,9 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes, output, polling
-from lessor.cli.commands.lock import schedule
+from lessor.cli.commands.lock import acquire, schedule
 from lessor.cli.commands.top import poller
 from lessor.client.sync.inspector import Inspector
-from lessor.client.sync.lease_client import LeaseClient
 from lessor.client.sync.recipes import markers
 from lessor.core import limits
 from lessor.transport.local.directory import LocalDirectory
@@ -170,7 +169,7 @@ def test_status_and_restore_count_marks(client: lessor.Client, cli: Run, run: Ru
     until(lambda: cli("status", "--json").json["nodes"][0]["marks"] == 1, "the node counts the mark")
     cli("backup", backup := str(tmp_path / "backup"))
     options = ("--cluster", "1=tcp://127.0.0.1:7411", "--into", str(tmp_path / "new"), "--longest-lease", "0")
-    assert ", 1 mark\n" in run("restore", backup, *options).out
+    assert "default (1 mark)" in run("restore", backup, *options).out
 
 
 def test_doctor_warns_before_each_quota_and_clearing_is_audited(
@@ -219,7 +218,7 @@ def test_a_command_that_max_hold_stops_has_lost_its_lease(service: str, client: 
 @pytest.mark.slow
 @pytest.mark.parametrize(("timeout", "code"), [("0", 121), ("10m", 0)])
 def test_every_outwaits_an_outage_only_with_a_timeout(cli: Run, monkeypatch, timeout, code) -> None:
-    monkeypatch.setattr(LeaseClient, "describe", Mock(side_effect=lessor.Unavailable("down", indefinite=False)))
+    monkeypatch.setattr(Inspector, "marks_on", Mock(side_effect=lessor.Unavailable("down", indefinite=False)))
     assert cli("lock", "report", "--every", "365d", "--ttl", "600", "--timeout", timeout, "--", "true").code == code
 
 
@@ -232,7 +231,7 @@ def test_clearing_marks_says_what_it_has_missed(client: lessor.Client, cli: Run)
 
 def test_every_starts_one_run_in_each_period(client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     def run_at(minute: int) -> str:
-        for module in (schedule, markers):
+        for module in (acquire, schedule, markers):
             monkeypatch.setattr(module, "read_wall_ms", lambda: 60_000 * minute)
         result = cli("lock", "report", "--every", "1h", "--ttl", "600", "--", "echo", "ran")
         assert result.code == (exit_codes.OK if result.out else exit_codes.NOT_ACQUIRED)
