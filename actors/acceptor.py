@@ -16,7 +16,7 @@ from ..platforms.clock import awake_ns
 from ..platforms.files import measure_free_space
 from ..storage.directory import DataDirectory
 from ..storage.journal import Journal
-from ..storage.write_ahead_log import wal_path
+from ..storage.sidecars import wal_path
 from ..transport.sockets import Socket
 from .base import SavedState, Shell, Supervisor
 from .inbox import Batch

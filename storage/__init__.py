@@ -31,6 +31,7 @@ Backends
 Detecting damage
 ----------------
 
+- `sidecars.py` finds the files beside an SQLite database.
 - `write_ahead_log.py` finds transactions that are missing from the middle of SQLite's log.
 - `commit_positions.py` counts the commits to an external database, to notice if that database is rolled back.
 - `failures.py` has the errors, each with its file, cause and remedy.

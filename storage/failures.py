@@ -11,6 +11,7 @@ from typing import Any, Final, Self
 from ..core.errors import Corrupt, ForeignDatabase, LessorError
 from ..platforms.files import measure_free_space
 from ..platforms.users import can_access, describe_os_error
+from .sidecars import list_sidecars, locate
 
 
 class StorageFailed(LessorError):
@@ -146,10 +147,10 @@ def translate_sqlite_error(error: BaseException, path: Path, node: int, action: 
     cause = f"cannot {action} {path}: {error} ({error_name})"
     if primary_code in _ACCESS_CODES:
         # SQLite uses the same code for missing permissions and for transient resource exhaustion.
-        probe_error = _probe_directory(path.parent)
+        probe_error = _probe_directory(directory := locate(path).parent)
         if probe_error is not None and probe_error.errno not in _ACCESS_ERRNOS:
             cause = f"cannot {action} {path}: {probe_error.strerror}"
-            return _build_error(StorageFailed, cause, _exhaustion_remedy(probe_error, path.parent))
+            return _build_error(StorageFailed, cause, _exhaustion_remedy(probe_error, directory))
         if probe_error is not None or primary_code != sqlite3.SQLITE_CANTOPEN or not _is_accessible(path):
             return _build_error(StorageForbidden, cause, remedy)
         remedy = "its permissions are correct, so the problem may have been transient; restart the node"
@@ -185,7 +186,7 @@ def _probe_directory(directory: Path) -> OSError | None:
 
 def _is_accessible(path: Path) -> bool:
     """Return whether a database and its SQLite sidecar files are readable and writable."""
-    sidecars = [file for suffix in ("-wal", "-shm") if os.path.lexists(file := Path(f"{path}{suffix}"))]
+    sidecars = filter(os.path.lexists, list_sidecars(path))
     return all(file.is_file() and can_access(file, os.R_OK | os.W_OK) for file in (path, *sidecars))
 
 

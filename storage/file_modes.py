@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from ..platforms.users import get_shared_mode
+from .sidecars import list_sidecars, locate
 
 log = logging.getLogger(__name__)
 
@@ -29,11 +30,11 @@ def restrict_to_owner(database: Path, *, create: bool) -> None:
     With `create`, a missing file is created here so that it never has looser permissions. SQLite gives its
     write-ahead log and index the same mode as the database. If the file is unusable, SQLite will report why later.
     """
-    real_path, allowed = os.path.realpath(database), get_file_mode(database.parent)
+    real_path, allowed = locate(database), get_file_mode(database.parent)
     if create:
         with suppress(OSError):
             os.close(os.open(real_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, allowed))
-    for file in (Path(real_path + suffix) for suffix in ("", "-wal", "-shm", "-journal")):
+    for file in (real_path, *list_sidecars(database)):
         try:
             mode = file.stat().st_mode
         except OSError:

@@ -1,6 +1,5 @@
 """Reads and checks a part: the data directory that `new_cluster` has made for one node, before that node first runs."""
 
-import shutil
 import tarfile
 import tempfile
 from collections.abc import Mapping
@@ -14,9 +13,10 @@ from ..core.errors import Corrupt, ForeignDatabase, LessorError
 from .database import Owner
 from .directory import DATABASE_FILES, SCHEMA, DataDirectory, Identity
 from .failures import describe_problem
+from .sidecars import copy_database
 from .sqlite import SqliteDatabase
 from .stopped_node import SCHEMAS, UNKNOWN_NODE, StoppedNode, UnusableNode, read_identity, read_stopped_node
-from .write_ahead_log import is_unopened, wal_path
+from .write_ahead_log import is_unopened
 
 Part = Mapping[str, bytes]
 """The contents of the databases, by file name."""
@@ -91,8 +91,7 @@ def find_occupant(path: Path, scratch: Path) -> Occupant | None:
         if not (original := path / f"{schema.kind}.db").is_file():
             continue
         with tempfile.TemporaryDirectory(dir=scratch) as copy, suppress(Corrupt, ForeignDatabase):
-            for file in filter(Path.exists, (original, wal_path(original))):
-                shutil.copyfile(file, Path(copy, file.name))
+            copy_database(original, Path(copy))
             with closing(SqliteDatabase(Path(copy, original.name), schema, UNKNOWN_NODE)) as database:
                 if (owner := database.read_owner()) is not None:
                     return Occupant(owner, has_run=not is_unopened(original))

@@ -22,13 +22,14 @@ from typing import Final
 from ..platforms.fsync import sync_directory, sync_file
 from .directory import DATABASE_FILES, PREVIOUS_PREFIX, REFUSAL_FILE, RESTORE_PREFIX, take_lock
 from .file_modes import get_file_mode
+from .sidecars import SIDECAR_SUFFIXES
 from .store_files import COMMITS_FILE, NAME_FILE, STORE_DIRECTORY
 
 NODE_FILES: Final = (
-    *(name + suffix for name in DATABASE_FILES for suffix in ("", "-wal", "-shm", "-journal")),
+    *(name + suffix for name in DATABASE_FILES for suffix in ("", *SIDECAR_SUFFIXES)),
     *(REFUSAL_FILE, COMMITS_FILE, NAME_FILE, STORE_DIRECTORY),
 )
-"""Everything that belongs to one incarnation of a node, starting with `node.db`."""
+"""Everything that belongs to one incarnation of a node, starting with `node.db`. A link's log stays with its target."""
 
 
 class Replacement:

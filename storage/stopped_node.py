@@ -28,10 +28,10 @@ from .directory import SCHEMA as NODE_SCHEMA
 from .failures import describe_problem
 from .key_value import KeyValueBackend
 from .postgresql_url import PostgresqlUrl
+from .sidecars import copy_database
 from .sqlite import SqliteDatabase, SqliteStore
 from .store_files import COMMITS_FILE, NAME_FILE, STORE_DIRECTORY, describe_store_mismatch
 from .store_spec import CustomStore, StoreSpec, resolve_store
-from .write_ahead_log import wal_path
 
 SCHEMAS: Final = (journal.SCHEMA, lease_schema.SCHEMA)
 
@@ -173,10 +173,7 @@ def _copy_databases(path: Path, scratch: Path, store: PostgresqlUrl | CustomStor
     if store and (path / COMMITS_FILE).exists():
         shutil.copyfile(path / COMMITS_FILE, scratch / COMMITS_FILE)
     for schema in (NODE_SCHEMA, *(() if store else SCHEMAS)):
-        database = path / f"{schema.kind}.db"
-        for file in (database, wal_path(database)):  # after a crash, the latest commits exist only in the log
-            if file.exists():
-                shutil.copyfile(file, scratch / file.name)
+        copy_database(path / f"{schema.kind}.db", scratch)
     if isinstance(store, CustomStore):
         shutil.copyfile(path / NAME_FILE, scratch / NAME_FILE)
         if (path / STORE_DIRECTORY).exists():

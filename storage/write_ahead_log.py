@@ -15,6 +15,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from .sidecars import wal_path
+
 _HEADER: Final = struct.Struct(">8I")  # magic, version, page size, checkpoint, salt 1, salt 2, checksum 1, checksum 2
 _FRAME: Final = struct.Struct(">6I")  # page number, database size (0 unless a commit frame), 2 salts, 2 checksums
 _MAGIC: Final = 0x377F0682  # the low bit is set if checksums use big-endian words
@@ -26,10 +28,6 @@ SECTOR_BYTES: Final = 512
 _FORMAT_VERSIONS: Final = slice(18, 20)
 """The bytes of an SQLite header that hold the journal mode: https://www.sqlite.org/fileformat2.html"""
 _ROLLBACK_MODE: Final = b"\x01\x01"
-
-
-def wal_path(path: Path) -> Path:
-    return path.with_name(path.name + "-wal")
 
 
 def is_unopened(path: Path) -> bool:

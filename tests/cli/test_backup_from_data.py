@@ -3,6 +3,7 @@
 import os
 import shutil
 import sqlite3
+import subprocess
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -98,6 +99,38 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def stopped_node(original: Path, data: Path) -> Path:
     """The directory of a node that has one register. It is a copy, which the test may damage."""
     return shutil.copytree(original, data)
+
+
+@pytest.fixture
+def crashed_node(tmp_path: Path) -> Path:
+    """The directory of a node whose register is only in its logs."""
+    with running_node(tmp_path / "running") as node:
+        write_register(node.endpoints)
+        # Another process copies the files, because closing one here would release the node's locks on it.
+        subprocess.run(["cp", "-R", tmp_path / "running", tmp_path / "crashed"], check=True)
+    return tmp_path / "crashed"
+
+
+def move_behind_links(directory: Path, target: Path, suffixes: tuple[str, ...]) -> None:
+    target.mkdir()
+    for name in ("journal.db", "leases.db"):
+        for suffix in suffixes:
+            (directory / f"{name}{suffix}").rename(target / f"fast-{name}{suffix}")
+        (directory / name).symlink_to(f"../{target.name}/fast-{name}")
+
+
+def test_the_log_of_a_linked_database_is_saved(save: Save, file: Path, crashed_node: Path, tmp_path: Path) -> None:
+    move_behind_links(crashed_node, tmp_path / "fast", ("", "-wal"))
+    assert save(crashed_node).code == exit_codes.OK
+    assert read_registers(file) == [b"precious"]
+
+
+def test_a_log_that_was_left_beside_a_link_is_refused(save: Save, crashed_node: Path, tmp_path: Path) -> None:
+    move_behind_links(crashed_node, tmp_path / "fast", ("",))
+    remedy = f"move that file to {tmp_path.resolve()}/fast/fast-journal.db-wal"
+    assert remedy in save(crashed_node).err
+    with pytest.raises(lessor.LessorError, match="left behind"), running_node(crashed_node):
+        pass
 
 
 @pytest.mark.slow
