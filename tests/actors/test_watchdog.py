@@ -5,7 +5,7 @@ import socket
 import tempfile
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
@@ -96,6 +96,20 @@ def test_missing_or_full_notify_socket_logs_one_warning(path: str, caplog: pytes
             notifier.notify(STATUS="two\nREADY=1", WATCHDOG=1)
         assert systemd.recv(100) == b"STATUS=two READY=1\nWATCHDOG=1"
     assert caplog.text.count("cannot notify systemd") == 1
+
+
+@pytest.mark.parametrize("transition", ["READY", "STOPPING"])
+def test_a_transition_that_meets_a_full_queue_is_sent_later_and_only_once(path: str, transition: str) -> None:
+    with closing(Notifier(path)) as notifier, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(path)
+        systemd.setblocking(False)
+        for fields in [{"WATCHDOG": 1}] * 2_000 + [{transition: 1}, {"WATCHDOG": 1}]:
+            notifier.notify(**fields)
+        with suppress(BlockingIOError):
+            while True:
+                assert systemd.recv(100) == b"WATCHDOG=1"
+        notifier.notify(WATCHDOG=1), notifier.notify(WATCHDOG=1)
+        assert [systemd.recv(100), systemd.recv(100)] == [f"{transition}=1\nWATCHDOG=1".encode(), b"WATCHDOG=1"]
 
 
 def test_a_condition_is_logged_again_when_its_remedy_changes(caplog: pytest.LogCaptureFixture) -> None:
