@@ -182,3 +182,24 @@ def test_a_literal_path_that_links_to_a_missing_volume_is_not_passed_over(
     Path("~").mkdir()
     Path("~/data").symlink_to(tmp_path / "not-mounted")
     assert parse(tmp_path / "lessor.toml", "serve").data == Path("~/data")
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        pytest.param("endpoints = " + "[\n" * 20_000, "nested too deeply", id="lists"),
+        pytest.param("endpoints" + ".a" * 1400 + " = 1", "nested too deeply", id="tables"),
+        pytest.param("a." * 30_000 + "a = 1", "line 1: longer than", id="key"),
+        pytest.param("\nttl = " + "9" * 5000, "line 2: longer than", id="number"),
+        pytest.param("ttl = 0x" + "f" * 2990 + "\n" * 60_000 + "x = 1", "has no option", id="blank lines"),
+        pytest.param("# padding\n" * 10_000, "larger than 64 KiB", id="file"),
+    ],
+)
+def test_a_huge_or_deeply_nested_file_is_refused(run: Run, config: Path, text: str, cause: str) -> None:
+    config.write_text(text)
+    result = run("ls", "--config", str(config))
+    assert (result.code, cause in result.err) == (exit_codes.USAGE, True), result.err
+
+
+def test_an_endless_file_is_refused(run: Run) -> None:
+    assert "larger than" in run("ls", "--config", "/dev/zero").err
