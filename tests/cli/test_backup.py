@@ -73,6 +73,20 @@ def test_restored_cluster_keeps_its_state_and_issues_higher_tokens(
         assert status.identity == result.json["cluster_id"]
 
 
+@pytest.mark.own_node
+def test_a_restore_names_the_namespaces_that_have_data(
+    service: str, run: Run, restore: Callable[..., Any], tmp_path: Path
+) -> None:
+    with lessor.connect(service, "default") as default, lessor.connect(service, "shop") as shop:
+        handle = default.once(lambda event: ("webhook", event), keep="3d")(lambda event: None)
+        handle(1), handle(2), shop.create_semaphore("seats", 3)
+    assert run("backup", str(tmp_path / "x"), "--endpoints", service).code == exit_codes.OK
+    urls = "  default (2 marks): lessor://127.0.0.1:1/default\n  shop (1 semaphore): lessor://127.0.0.1:1/shop\n"
+    assert urls in restore(tmp_path / "x", "--longest-lease", "0").out
+    result = restore(tmp_path / "x", "--longest-lease", "0", "--json", "--into", str(tmp_path))
+    assert result.json["namespaces"] == {"default": {"marks": 2}, "shop": {"semaphores": 1}}
+
+
 @pytest.mark.slow
 @pytest.mark.own_node
 def test_a_restored_cluster_grants_nothing_until_the_longest_lease_is_over(
@@ -141,6 +155,9 @@ def flip_bit(data: bytes, offset: int) -> bytes:
             (lambda data: data[:-1], "is truncated: the last 1 bytes are missing"),
             (lambda data: data[: len(data) // 2], "is truncated"),
             (lambda data: data[:20], "is corrupt: invalid header"),
+            (lambda data: data.replace(b"{", b"[" * 4000, 1), "is corrupt: invalid header"),
+            (lambda data: data.replace(b'"bytes": ', b'"bytes": ' + b"9" * 3000, 1), "is corrupt: invalid header"),
+            (lambda data: data.replace(b'"made_at": ', b'"made_at": -', 1), "is corrupt: invalid header"),
             (lambda _: b"", "is not a lessor backup"),
             (lambda data: b"#!/bin/sh\n" + data, "is not a lessor backup"),
             (lambda data: flip_bit(data, len(data) // 2), "is corrupt: checksum mismatch"),
@@ -277,5 +294,5 @@ def test_a_restore_lists_the_keys_that_it_brings_back(
         listing = run("keys", "list", "--endpoints", cluster.connect_to, "--json").json["keys"]
     output = restore(tmp_path / "x", "--longest-lease", "0").out
     assert "repeat any `lessor keys revoke` issued since the backup:\n  eve (1 key): hold / in reports\n" in output
-    assert "0 registers" in output
+    assert "no marks, semaphores, registers or pins" in output
     assert restore(tmp_path / "x", "--longest-lease", "0", "--json", "--into", str(tmp_path)).json["keys"] == listing

@@ -130,12 +130,9 @@ def read_stream(file: BinaryIO, name: str) -> tuple[BackupHeader, bytes]:
             "use the release that wrote it"
         )
     header_line = file.readline(LINE_BYTES_MAX)
-    body = file.read()
-    try:
-        header = BackupHeader(**json.loads(header_line))
-        expected_size = header.bytes + CHECKSUM_BYTES
-    except (ValueError, TypeError):
-        raise BadBackup(f"{name} is corrupt: invalid header; use another backup") from None
+    if (header := _parse_header(header_line)) is None:
+        raise BadBackup(f"{name} is corrupt: invalid header; use another backup")
+    body, expected_size = file.read(), header.bytes + CHECKSUM_BYTES
     if len(body) < expected_size:
         missing = expected_size - len(body)
         raise BadBackup(
@@ -145,6 +142,16 @@ def read_stream(file: BinaryIO, name: str) -> tuple[BackupHeader, bytes]:
     if hashlib.sha256(magic_line + header_line + snapshot).digest() != checksum or len(body) > expected_size:
         raise BadBackup(f"{name} is corrupt: checksum mismatch; copy it again or use another backup")
     return header, snapshot
+
+
+def _parse_header(line: bytes) -> BackupHeader | None:
+    try:
+        header = BackupHeader(**json.loads(line))
+    except (ValueError, TypeError, RecursionError):
+        return None
+    numbers = (header.cluster_id, header.slot, header.bytes, header.made_at)
+    has_texts = {type(header.cluster), type(header.release)} == {str}
+    return header if has_texts and all(type(number) is int and 0 <= number < 2**64 for number in numbers) else None
 
 
 def require_absent(path: Path) -> None:

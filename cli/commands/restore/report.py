@@ -1,12 +1,18 @@
 """Describes the state that a restore has produced."""
 
+from collections import Counter, defaultdict
+from collections.abc import Mapping
 from dataclasses import asdict
-from typing import Any
+from typing import Any, Final
 
 from ....client.access import KeyRule, to_key_rule
 from ....core.state.machine import StateMachine
+from ....core.wire.access import RULES_NAMESPACE
+from ...options import EndpointList
 from ...output import format_duration, pluralize, printable
 from ..keys import format_rights
+
+NAMESPACES_SHOWN: Final = 10
 
 
 def state_to_json(state: StateMachine, pause: float) -> dict[str, Any]:
@@ -14,19 +20,16 @@ def state_to_json(state: StateMachine, pause: float) -> dict[str, Any]:
         "cluster_id": state.header.cluster,
         "tokens_above": state.header.last_token,
         "marks": len(state.tables["marks"]),
+        "namespaces": _count_by_namespace(state),
         "closed_for": pause,
         "keys": [asdict(rule) for rule in _list_keys(state)],
     }
 
 
-def print_state(state: StateMachine, pause: float) -> None:
-    keys = _list_keys(state)
-    counts = {kind: len(state.tables[kind]) for kind in ("namespaces", "semaphores", "registers", "pins")}
-    counts["registers"] -= len(keys)  # key rules are stored as registers
-    if marks := len(state.tables["marks"]):
-        counts["marks"] = marks
-    print(f"restored: {', '.join(pluralize(count, kind[:-1]) for kind, count in counts.items())}")
-    _print_keys(keys)
+def print_state(state: StateMachine, pause: float, members: Mapping[int, str] | None) -> None:
+    """`members` has the addresses of the new nodes, if they are known."""
+    _print_namespaces(_count_by_namespace(state), members)
+    _print_keys(_list_keys(state))
     delay = f"no leases are granted for {format_duration(pause)} after startup; " if pause else ""
     print(f"{delay}tokens start above {state.header.last_token}")
     if holds_ms := [record.closed_until_ms - state.clock_ms for record in state.tombstones.records() if record.token]:
@@ -34,6 +37,31 @@ def print_state(state: StateMachine, pause: float) -> None:
             f"the names of {pluralize(len(holds_ms), 'lease')} in the backup stay blocked for up to "
             f"{format_duration(max(holds_ms) / 1000)} after startup; `lessor doctor` says how to free them sooner"
         )
+
+
+def _count_by_namespace(state: StateMachine) -> dict[str, dict[str, int]]:
+    """Count the records of each namespace that has any, or has been created. The fullest comes first."""
+    counts = defaultdict(Counter[str], {record.name: Counter[str]() for record in state.tables["namespaces"].records()})
+    for kind in ("marks", "semaphores", "registers", "pins"):
+        for record in state.tables[kind].records():
+            counts[record.namespace][kind] += 1
+    counts.pop(RULES_NAMESPACE, None)
+    return {name: dict(counts[name]) for name in sorted(counts, key=lambda name: (-counts[name].total(), name))}
+
+
+def _print_namespaces(namespaces: Mapping[str, Mapping[str, int]], members: Mapping[int, str] | None) -> None:
+    """A client whose URL names another namespace would not see these marks, and would repeat finished work."""
+    if not namespaces:
+        print("restored: no marks, semaphores, registers or pins")
+        return
+    print(f"restored {pluralize(len(namespaces), 'namespace')}; a client sees only the one that its URL names:")
+    nodes = EndpointList(members.values() if members else ["HOST:PORT"])
+    for name in list(namespaces)[:NAMESPACES_SHOWN]:
+        nodes.namespace = name
+        contents = ", ".join(pluralize(count, kind[:-1]) for kind, count in namespaces[name].items())
+        print(f"  {printable(name)} ({contents or 'only its settings'}): {printable(str(nodes.to_argument()))}")
+    if (rest := len(namespaces) - NAMESPACES_SHOWN) > 0:
+        print(f"  and {rest} more")
 
 
 def _list_keys(state: StateMachine) -> list[KeyRule]:
