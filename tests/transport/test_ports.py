@@ -1,5 +1,6 @@
 """Finding free ports quickly, without overlap, and outside the kernel's ephemeral range."""
 
+import asyncio
 import errno
 import socket
 import subprocess
@@ -217,3 +218,15 @@ def test_the_asterisk_means_ipv4_on_a_system_without_ipv6(monkeypatch: pytest.Mo
     monkeypatch.setattr(socket, "has_ipv6", False)
     with ports.listen("*", 0, "") as listener:
         assert (listener.family, accepts(listener, HOST)) == (socket.AF_INET, True)
+
+
+def test_the_connections_of_a_listener_send_without_delay() -> None:
+    """This uses asyncio's own loop, because uvloop turns off Nagle's algorithm by itself."""
+
+    async def accept(listener: socket.socket) -> int:
+        writers = asyncio.Queue[asyncio.StreamWriter]()
+        async with await asyncio.start_server(lambda _, writer: writers.put_nowait(writer), sock=listener):
+            with socket.create_connection((HOST, listener.getsockname()[1])), closing(await writers.get()) as writer:
+                return writer.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+
+    assert asyncio.run(accept(ports.listen(HOST, 0, "")))
