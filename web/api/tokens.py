@@ -36,13 +36,13 @@ class LeasesByToken:
 
     def __init__(self, clients: ClientPool) -> None:
         self._clients = clients
-        self._remembered: dict[int, Json] = {}  # never evidence that a lease is held
+        self._remembered: dict[int, tuple[Json, int]] = {}  # with the time; never evidence that a lease is held
         self._history_scan = asyncio.Lock()  # scans are expensive, and anyone can make up tokens
 
     @asynccontextmanager
     async def borrow(self, token: int) -> AsyncIterator[Client]:
         """Yield a client that can act on a lease, preferably without opening a session. May raise NotHeldError."""
-        known = self._remembered.get(token, {}).get("namespace")
+        known = self._recall(token).get("namespace")
         namespace = self._clients.find_session(known) or known or await self._find_namespace(token)
         async with self._clients.borrow(namespace) as client:
             yield client
@@ -58,15 +58,16 @@ class LeasesByToken:
     async def renew(self, token: int, ttl: float | None, received_ms: int) -> Json:
         operation = Renew(token, 0 if ttl is None else ttl_to_milliseconds(ttl))
         async with self.explain_end(token), self.borrow(token) as client:
-            refresh = asyncio.create_task(self._refresh(token))
+            lookup = None if token in self._remembered else asyncio.create_task(self._look_up(token))
             try:
                 renewed = expect(await client._execute(operation), Renewed)  # noqa: SLF001 - only a Lease has `renew`
-                # The lookup usually finishes just after the renewal. What is remembered may be out of date.
-                await asyncio.wait([refresh], timeout=DETAILS_TIMEOUT_S / 10 if token in self._remembered else None)
+                if lookup is not None:
+                    await lookup
             finally:
-                refresh.cancel()
+                if lookup is not None:
+                    lookup.cancel()
             deadline_ms = client._connection.protocol.anchor.safe_until_ms(renewed.expires_at_ms)  # noqa: SLF001
-        return self._remembered.get(token, {}) | {"token": token} | _split_deadline(deadline_ms, received_ms)
+        return self._recall(token) | {"token": token} | _split_deadline(deadline_ms, received_ms)
 
     async def replay(self, token: int, namespace: str, path: tuple[str, ...], received_ms: int) -> Json:
         """Renew a lease, and describe it in full."""
@@ -80,7 +81,7 @@ class LeasesByToken:
         try:
             yield
         except NotHeldError:
-            known = self._remembered.get(token, {"namespace": "", "path": ()})
+            known = self._recall(token) or {"namespace": "", "path": ()}
             scope = scope or Scope(known["namespace"], tuple(known["path"]), HISTORY_MS)
             raise LeaseEnded(f"no lease is held with token {token}", *await self._find_end(token, scope)) from None
 
@@ -104,7 +105,7 @@ class LeasesByToken:
                         return cause, format_cause(cause, interval.reason)
         return None, None
 
-    async def _refresh(self, token: int) -> None:
+    async def _look_up(self, token: int) -> None:
         with suppress(LessorError):  # this only adds details; the renewal has its own result
             await self._fetch(token, DETAILS_TIMEOUT_S)
 
@@ -120,10 +121,17 @@ class LeasesByToken:
 
     def _remember(self, description: Json) -> Json:
         self._remembered.pop(description["token"], None)
-        self._remembered[description["token"]] = description
+        self._remembered[description["token"]] = description, now_ms()
         if len(self._remembered) > limits.WEB_CACHED_LEASES_MAX:
             del self._remembered[next(iter(self._remembered))]
         return description
+
+    def _recall(self, token: int) -> Json:
+        """Return a lease's last known description, if any, with its current age. It will be forgotten last."""
+        if token not in self._remembered:
+            return {}
+        description, known_ms = self._remembered[token] = self._remembered.pop(token)
+        return description | {"held_for": round(description["held_for"] + (now_ms() - known_ms) / 1000, 3)}
 
 
 def _split_deadline(deadline_ms: float, received_ms: int) -> Json:
