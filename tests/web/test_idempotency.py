@@ -200,6 +200,7 @@ def test_a_grant_that_another_process_has_released_is_not_reported(
     monkeypatch.setattr(KeyRecords, "record", record_late)
     token = post(web, key)[1]["token"]
     assert [lease.token for lease in client.leases()] == [token] != released
+    until(lambda: len(client.leases(all_namespaces=True)) == 1, "both locks on the key's register are released")
 
 
 @pytest.mark.parametrize("mode", mostly_slow(["write", "read", {"limit": 2}]), ids=["write", "read", "units"])
@@ -303,6 +304,77 @@ def test_waits_with_fresh_keys_do_not_starve_each_other(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("order", ["here first", "there first"])
+def test_abandoned_waits_on_two_instances_do_not_both_keep_their_grants(
+    web: WebClient, service: str, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, order: str
+) -> None:
+    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
+    with run_app(service) as second:
+        servers = [web, second, web, second][:: 1 if order == "here first" else -1]
+        with client.lock("x"):
+            for number, server in enumerate(servers):
+                assert post(server, f"{key}-{number}", BODY | {"timeout": 0.01})[0] == 409
+        client.release(post(servers[0], f"{key}-0", BODY | {"timeout": 30})[1]["token"])
+        assert post(web, key, BODY | {"timeout": 30})[0] == 201
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("earlier", ["released", "withdrawn", "another name", "another namespace"])
+def test_a_wait_keeps_its_turn_if_no_earlier_wait_is_in_its_way(
+    service: str, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, earlier: str
+) -> None:
+    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
+    name, namespace = "y" if earlier == "another name" else "x", "n" if earlier == "another namespace" else "default"
+    first, short = BODY | {"name": name, "namespace": namespace}, {"timeout": 0.01}
+    with run_app(service) as web, lessor.connect(service, namespace) as elsewhere:
+        blocker = elsewhere.acquire(name)
+        assert post(web, f"{key}-0", first | short)[0] == 409
+        if earlier == "released":
+            blocker.release()
+            client.release(post(web, f"{key}-0", first | {"timeout": 30})[1]["token"])
+        elif earlier == "withdrawn":
+            assert post(web, f"{key}-0", first | {"name": "z"})[0] == 201
+            until(lambda: len(client.describe("x")) == 1, "the abandoned claim is withdrawn")
+            blocker.release()
+        with client.lock("x"):
+            assert post(web, key, BODY | short)[0] == 409
+            place = client.describe("x")[1].claim
+        with client.watch("x") as watch:
+            until(lambda: getattr(watch.next(timeout=1), "kind", "") == "renewed", "the grant is kept")
+        assert post(web, key)[1]["claim"] == place
+
+
+@pytest.mark.slow
+def test_a_repeated_wait_learns_that_its_key_was_used_on_another_instance(
+    web: WebClient, other: WebClient, key: str, client: lessor.Client
+) -> None:
+    with client.lock("x"):
+        assert post(web, key, BODY | {"timeout": 0.01})[0] == 409
+        client.release(post(other, key, BODY | {"name": "y", "timeout": 30})[1]["token"])
+        assert post(web, key, BODY | {"timeout": 0.01})[0] == 422
+
+
+@pytest.mark.slow
+def test_a_key_outlives_the_process_that_recorded_it(
+    service: str, web: WebClient, key: str, client: lessor.Client
+) -> None:
+    with run_web_process(service, "--port", "0") as (_, address):
+        token = post(WebClient(int(address.rpartition(":")[2])), key)[1]["token"]
+    assert post(web, key)[1]["token"] == token
+    client.release(token)
+    revision = client.revision()
+    assert (post(web, key)[0], client.events("x", since=revision).events) == (410, ())
+
+
+def test_a_failed_lookup_of_a_new_key_is_definite(web: WebClient, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail(*_: Any) -> bool:
+        raise lessor.Unavailable("the leader died", indefinite=True)
+
+    monkeypatch.setattr(key_records, "_transact", fail)
+    assert post(web, key) == (504, {"error": "the leader died", "code": "unavailable", "indefinite": False})
+
+
+@pytest.mark.slow
 def test_a_grant_that_arrives_during_a_look_at_the_queue_is_not_kept(
     web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -353,6 +425,7 @@ def test_an_error_is_indefinite_while_the_key_has_a_claim(
         patched.setattr(limits, "WEB_PLACE_KEPT_S", 600)
         assert post(web, key, BODY | {"timeout": 0.01})[0] == 409
         patched.setattr(KeyRecords, "read", fail)
+        patched.setattr(KeyRecords, "is_ungranted", fail)
         errors = [post(web, key)[1]]
     assert post(web, key, BODY | {"timeout": 60})[0] == 201
     monkeypatch.setattr(LeasesByToken, "_fetch", fail)
@@ -500,10 +573,7 @@ def test_the_users_of_one_key_do_not_keep_waking_each_other() -> None:
         events.watches["lessor-web", "idempotency"] = None  # as if it were running
         state = SimpleNamespace(unchanged=[SimpleNamespace(namespace="lessor-web", path=("idempotency", "1"))])
         first, second = asyncio.Event(), asyncio.Event()
-        events.subscribe(state, first)
-        events.subscribe(state, second)
-        first.clear()
-        events.subscribe(state, first)
+        assert [events.subscribe(state, user.set) for user in (first, second, first)] == [True, False, False]
         assert not first.is_set()
 
     asyncio.run(check())

@@ -35,11 +35,15 @@ from ...core.wire.resources import Mode
 from ..clients import ClientPool
 from ..errors import KeyReused, StillWaiting
 from .key_events import KeyEvents
+from .key_queues import KeyQueues
 from .key_records import KeyRecords, KeyState
 from .requests import AcquireParams
 
 POLL_INTERVAL_S: Final = 1.0
 """How often an attempt that has no request, or is not the first, looks at its twins although no event has woken it."""
+
+RECHECK_INTERVAL_S: Final = POLL_INTERVAL_S / 4
+"""How often a request that is past its deadline asks whether its claim is queued."""
 
 ORPHAN_AFTER_S: Final = 3 * POLL_INTERVAL_S
 """How long a twin may take to record its grant before its process is presumed dead."""
@@ -71,15 +75,23 @@ class _Attempt:
     """The result of `task` is a new lease, the token of an earlier grant, or None if a new attempt is needed."""
 
     def __init__(
-        self, clients: ClientPool, records: KeyRecords, events: KeyEvents, key: str, params: AcquireParams
+        self,
+        clients: ClientPool,
+        records: KeyRecords,
+        events: KeyEvents,
+        queues: KeyQueues,
+        key: str,
+        params: AcquireParams,
     ) -> None:
         self.fingerprint = _compute_fingerprint(params)
         self.may_wait = params.timeout > 0
-        self._records, self._events = records, events
+        self._records, self._events, self._queues = records, events, queues
         self._key, self._params = key, params
         self._requests = 0
         self._wanted_at = time.monotonic()
         self._is_stopping = self._is_recording = self._may_keep_grant = False
+        self._is_first = self._is_look_due = False
+        self._state: KeyState | None = None
         self._changed = asyncio.Event()
         self.task = asyncio.create_task(self._run(clients))
 
@@ -87,10 +99,13 @@ class _Attempt:
         """Wait for the result on behalf of a request. Raise StillWaiting if the claim is queued at the deadline."""
         self._requests += 1
         self._changed.set()
+        self._is_look_due |= not self._is_first
+        has_looked = False
         try:
             timeout = max(deadline - time.monotonic(), 0 if self.may_wait else POLL_INTERVAL_S)
             while not (await asyncio.wait([self.task], timeout=timeout))[0]:
                 if await self._is_queued(client) and not self._is_recording and not self.task.done():
+                    has_looked = True
                     raise StillWaiting(
                         "the lease was not granted in time; to keep its place in the queue, repeat the request within "
                         f"{limits.WEB_PLACE_KEPT_S:g} seconds",
@@ -98,11 +113,13 @@ class _Attempt:
                     )
                 if time.monotonic() >= deadline + SETTLE_TIMEOUT_S:
                     return None
-                timeout = POLL_INTERVAL_S / 4
+                timeout = RECHECK_INTERVAL_S
             return None if self.task.cancelled() else self.task.result()
         finally:
             self._requests -= 1
             self._wanted_at = time.monotonic()
+            # The first twin follows no other, so the look at its deadline need not be repeated.
+            self._is_look_due |= not (has_looked and self._is_first)
             self._changed.set()
 
     @property
@@ -110,13 +127,25 @@ class _Attempt:
         """Whether it only keeps a place for a retry."""
         return not (self._requests or self._is_recording)
 
+    @property
+    def _needs_review(self) -> bool:
+        """An earlier waiter of this process would fail the review, so only the first of them reads a queue."""
+        return not (self._may_keep_grant or self._queues.has_earlier(self, self._params))
+
     def stop(self) -> None:
         self._is_stopping = True
+        self._changed.set()
+
+    def _request_look(self) -> None:
+        self._is_look_due = True
         self._changed.set()
 
     async def _is_queued(self, client: Client) -> bool:
         """Ask the cluster, so that an outage does not pass for a busy lock."""
         try:
+            is_routine = self._is_first and not self._needs_review  # then only a grant can change the answer
+            if is_routine and self._state and await self._records.is_ungranted(client, self._state):
+                return True
             claims = await self._describe_marker(client)
             record = (await self._records.read(client, self._key)).record
             if record and record.token and not self._is_recording:
@@ -137,7 +166,7 @@ class _Attempt:
 
     async def _review_queue(self, client: Client, twins: list[LeaseView]) -> None:
         """Allow keeping a grant once no claim ahead can be the unwanted grant of another key. None can join them."""
-        if self._may_keep_grant or not twins or _find_own(twins, client) > 0 or not twins[0].waiting:
+        if not self._needs_review or not twins or _find_own(twins, client) > 0 or not twins[0].waiting:
             return
         own = twins[0].claim
         pages = await asyncio.gather(*[client.describe(resource.path) for resource in self._params.resources])
@@ -153,7 +182,7 @@ class _Attempt:
 
     async def _run(self, clients: ClientPool) -> Lease | int | None:
         async with clients.borrow(self._params.namespace) as client:
-            state = await self._records.read(client, self._key)
+            state = self._state = await self._records.read(client, self._key)
             if token := self._find_token(state):
                 return token
             try:
@@ -170,8 +199,19 @@ class _Attempt:
 
     async def _claim(self, client: Client, state: KeyState, wait_s: float | None) -> Lease | int | None:
         """Claim the lease, and record it once a request is waiting for it. Otherwise withdraw or release it."""
-        acquire = asyncio.create_task(self._params.acquire(client, wait_s, state.marker))
-        acquire.add_done_callback(lambda _: self._changed.set())
+
+        def on_queued() -> None:
+            if not acquire.done():
+                self._queues.add(self, self._params)
+                self._request_look()
+
+        def on_done(_: object) -> None:
+            self._queues.remove(self, self._params)
+            self._changed.set()
+
+        acquire = asyncio.create_task(self._params.acquire(client, wait_s, state.marker, on_queued=on_queued))
+        acquire.add_done_callback(on_done)
+        self._is_look_due = False  # twins matter only to a claim that has to wait
         may_be_recorded = False
         try:
             await asyncio.wait([acquire], timeout=None if wait_s == 0 else 0)  # a look at the twins must not precede it
@@ -191,7 +231,7 @@ class _Attempt:
                 await self._release_twins(client, acquire.result())
             return acquire.result()
         finally:
-            self._events.unsubscribe(state, self._changed)
+            self._events.unsubscribe(state, self._request_look)
             if not acquire.cancel() and acquire.exception() is None and not may_be_recorded:
                 await acquire.result().release(wait=False)  # nobody was given this lease, so nobody needs the result
 
@@ -206,7 +246,7 @@ class _Attempt:
 
     async def _await_delivery(self, client: Client, state: KeyState, acquire: "asyncio.Task[Lease]") -> bool:
         """Wait until there is both a grant and a request for it. Return False to give up the claim."""
-        is_first = is_behind = False
+        is_behind = False
         while not self._is_stopping:
             self._changed.clear()
             lease = acquire.result() if acquire.done() else None
@@ -214,32 +254,41 @@ class _Attempt:
                 return True
             if not self._requests and (is_behind or time.monotonic() - self._wanted_at >= limits.WEB_PLACE_KEPT_S):
                 return False
-            with suppress(Unavailable, ServiceBusy):  # the claim survives an outage
-                twins = await self._list_twins(client)
-                if acquire.done() and not lease:
-                    continue
-                is_behind = _find_own(twins, client) > 0
-                # A grant in this session may be left over from an earlier attempt, so it proves nothing.
-                is_first = not is_behind and bool(twins) and twins[0].waiting
-                if not await self._follow(client, state, twins, is_behind=is_behind):
-                    return False
-                if not is_behind and any(self._is_retry(twins[0], twin) for twin in twins[1:]):
-                    self._wanted_at = time.monotonic()
-                    if lease:
-                        return True
-                await self._review_queue(client, twins)  # a request that disconnects never gets to its deadline
+            if has_looked := bool(lease) or self._is_look_due:
+                self._is_look_due = False
+                with suppress(Unavailable, ServiceBusy):  # the claim survives an outage
+                    twins = await self._list_twins(client)
+                    if acquire.done() and not lease:
+                        continue
+                    is_behind = _find_own(twins, client) > 0
+                    # A grant in this session may be left over from an earlier attempt, so it proves nothing.
+                    self._is_first = not is_behind and bool(twins) and twins[0].waiting
+                    if not await self._follow(client, state, twins, is_behind=is_behind):
+                        return False
+                    if not is_behind and any(self._is_retry(twins[0], twin) for twin in twins[1:]):
+                        self._wanted_at = time.monotonic()
+                        if lease:
+                            return True
+                    await self._review_queue(client, twins)  # a request that disconnects never gets to its deadline
             if lease and not (self._requests or self._may_keep_grant):
                 return False
-            if is_behind or not self._requests:
-                self._events.subscribe(state, self._changed)
+            if self._is_first and self._requests:
+                self._events.unsubscribe(state, self._request_look)
+            elif is_behind or not self._requests:
+                is_new = self._events.subscribe(state, self._request_look)
+                if is_new and has_looked:  # a twin may have come during the look
+                    self._request_look()
             if lease:
                 try:
                     await lease.renew()  # its TTL may be shorter than the pause between two requests
                 except LeaseLost:
                     return False
             pause = min(POLL_INTERVAL_S, self._params.ttl / 3) if lease else POLL_INTERVAL_S
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._changed.wait(), None if is_first and self._requests else pause)
+            try:
+                async with asyncio.timeout(None if self._is_first and self._requests else pause):
+                    await self._changed.wait()
+            except TimeoutError:
+                self._is_look_due = True
         return False
 
     async def _follow(self, client: Client, state: KeyState, twins: list[LeaseView], *, is_behind: bool) -> bool:
@@ -282,7 +331,7 @@ class IdempotentAcquires:
 
     def __init__(self, clients: ClientPool) -> None:
         self._clients = clients
-        self._records, self._events = KeyRecords(clients), KeyEvents(clients)
+        self._records, self._events, self._queues = KeyRecords(clients), KeyEvents(clients), KeyQueues()
         self._attempts: dict[tuple[str, str], _Attempt] = {}
 
     async def acquire(self, key: str, params: AcquireParams) -> Lease | int:
@@ -315,6 +364,7 @@ class IdempotentAcquires:
         if attempts := [attempt.task for attempt in self._attempts.values()]:
             await asyncio.wait(attempts, timeout=STOP_TIMEOUT_S)
         tasks = [*attempts, *self._records.sweeps.values(), *self._events.watches.values()]
+        tasks += filter(None, [self._records.rights_check])
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -327,7 +377,7 @@ class IdempotentAcquires:
             if not attempt.is_idle:
                 raise KeyReused
             attempt.stop()  # a wait that has timed out does not use up its key
-        attempt = self._attempts[name] = _Attempt(self._clients, self._records, self._events, key, params)
+        attempt = self._attempts[name] = _Attempt(self._clients, self._records, self._events, self._queues, key, params)
 
         def forget(task: "asyncio.Task[Lease | int | None]") -> None:
             if not task.cancelled():

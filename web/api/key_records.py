@@ -8,6 +8,7 @@ Both places are read, and a write requires that neither has changed, so a change
 """
 
 import asyncio
+import copy
 import hashlib
 import json
 import logging
@@ -15,6 +16,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from itertools import compress
 from typing import Final, NamedTuple, Self
 
@@ -75,6 +77,7 @@ class KeyRecords:
         self.sweeps: dict[str, asyncio.Task[None]] = {}
         self._may_see = self._may_hold = False
         self._rights_expire_at = 0.0
+        self.rights_check: asyncio.Task[None] | None = None
 
     async def read(self, client: Client, key: str) -> KeyState:
         """Look up a key for a lease in the client's namespace."""
@@ -83,26 +86,35 @@ class KeyRecords:
         own, shared = (client.namespace, marker), (WEB_NAMESPACE, (RECORD_PREFIX, digest))
         places, home = [own, shared] if self._may_see else [own], shared if self._may_hold else own
         resource = read(*marker) if self._may_hold else write(*marker)
-        records, checks = [], []
-        for namespace, path in places:
-            async with self._borrow(namespace) as reader:
-                register = await reader.read_register(path)
-            checks.append(commands.RegisterHasVersion(namespace, path, register.version))
-            if register:
-                records.append(KeyRecord.decode(register.data))
+        records, checks = [], [commands.RegisterHasVersion(namespace, path, 0) for namespace, path in places]
+        if len(places) == 1 or not await _check(client, *checks):  # most keys are new
+            for index, (namespace, path) in enumerate(places):
+                async with self._borrow(namespace) as reader:
+                    register = await reader.read_register(path)
+                checks[index] = commands.RegisterHasVersion(namespace, path, register.version)
+                if register:
+                    records.append(KeyRecord.decode(register.data))
         if home[0] not in self.sweeps:  # only requests tell which namespaces have keys
             self.sweeps[home[0]] = asyncio.create_task(self._sweep_in_background(home[0]))
         if self._counts[home[0]] >= (limit := limits.WEB_IDEMPOTENCY_KEYS_MAX) and not records:
             raise errors.ServiceBusy(f"too many idempotency keys (limit {limit}); retry later")
         return KeyState(resource, home, max(records, key=lambda record: record.token, default=None), tuple(checks))
 
+    async def is_ungranted(self, client: Client, state: KeyState) -> bool:
+        """Return True only if no claim for the key is held, and none has been recorded since `state` was read."""
+        return await _check(client, commands.PathIsFree(client.namespace, state.marker.path), *state.unchanged)
+
     async def record(self, client: Client, state: KeyState, fingerprint: str, lease: Lease) -> bool:
         """Record a grant. Return False if it has ended, or if the key has changed since `state` was read."""
         namespace, path = state.home
         data = KeyRecord(fingerprint, int(state.marker.path[1]), time.time(), lease.token).encode()
-        async with self._lock(state, lease) as token:
-            step = commands.PutRegister(namespace, path, token, commands.ANY_VERSION, data)
-            is_recorded = await _transact(client, (*state.unchanged, commands.TokenHeld(lease.token)), step)
+        checks: tuple[commands.Check, ...] = (*state.unchanged, commands.TokenHeld(lease.token))
+        put = partial(commands.PutRegister, namespace, path, version=commands.ANY_VERSION, data=data)
+        if path == state.marker.path:
+            is_recorded = await _transact(client, checks, put(lease.token))
+        else:
+            async with self._borrow(namespace) as writer, _lock(writer, path) as token:
+                is_recorded = await _transact(writer, checks, put(token), commands.Release(token))
         if is_recorded and namespace in self.sweeps:  # otherwise the next sweep counts it
             self._counts[namespace] += 1
         return is_recorded
@@ -157,27 +169,20 @@ class KeyRecords:
                     self._rights_expire_at = 0.0
                 raise
 
-    @asynccontextmanager
-    async def _lock(self, state: KeyState, lease: Lease) -> AsyncIterator[int]:
-        """Yield a token that may write the key's register."""
-        namespace, path = state.home
-        if path == state.marker.path:
-            yield lease.token
-            return
-        async with self._borrow(namespace) as client:
-            try:
-                lock = await client.acquire(path, ttl=None, timeout=LOCK_TIMEOUT_S)
-            except errors.LessorError as error:
-                error.indefinite = False  # whatever became of the lock, the grant has not been recorded
-                raise
-            try:
-                yield lock.token
-            finally:
-                await lock.release(wait=False)  # the write is fenced by the token, so its own result decides
-
     async def _check_rights(self) -> None:
         if time.monotonic() < self._rights_expire_at:
             return
+        if self.rights_check is None or self.rights_check.done():  # a burst of requests shares one
+            self.rights_check = asyncio.create_task(self._probe_rights())
+            self.rights_check.add_done_callback(
+                lambda task: task.cancelled() or task.exception()
+            )  # it may be unawaited
+        try:
+            await asyncio.shield(self.rights_check)
+        except errors.LessorError as error:
+            raise copy.copy(error) from None  # each request sets `indefinite` for itself
+
+    async def _probe_rights(self) -> None:
         async with self._clients.borrow(WEB_NAMESPACE) as client:
             may_see = may_hold = False
             # This only probes the rights: a refusal is the result, and the lock protects nothing.
@@ -198,6 +203,31 @@ class KeyRecords:
             if self._counts[namespace] <= limits.WEB_IDEMPOTENCY_KEYS_KEPT:
                 break  # a higher count could refuse a request, so it must stay current
         del self.sweeps[namespace], self._counts[namespace]
+
+
+@asynccontextmanager
+async def _lock(client: Client, path: tuple[str, ...]) -> AsyncIterator[int]:
+    """Yield a token that may write a key's register. Release it afterwards, unless the block has done so."""
+    try:
+        lock = await client.acquire(path, ttl=None, timeout=LOCK_TIMEOUT_S)
+    except errors.LessorError as error:
+        error.indefinite = False  # whatever became of the lock, the grant has not been recorded
+        raise
+    try:
+        yield lock.token
+    finally:
+        await lock.release(wait=False)  # the write is fenced by the token, so its own result decides
+
+
+async def _check(client: Client, *checks: commands.Check) -> bool:
+    """Check several things in one request. Return False if it is refused, so that a query for each tells why."""
+    try:
+        return await _transact(client, checks)
+    except (errors.NotAllowed, errors.NoSuchNamespace):
+        return False
+    except errors.LessorError as error:
+        error.indefinite = False  # a transaction without steps changes nothing
+        raise
 
 
 async def _transact(client: Client, checks: tuple[commands.Check, ...], *steps: commands.Step) -> bool:

@@ -1,6 +1,7 @@
 """Parses and validates query parameters and JSON bodies. Invalid input raises a BadRequest that names the field."""
 
 import json
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -8,6 +9,8 @@ from starlette.requests import Request
 
 from ...client.aio.client import Client, Lease
 from ...client.resources import read, units, write
+from ...client.shared.acquire_options import AcquireOptions, parse_acquire_options
+from ...client.shared.waiting import Wait
 from ...core import limits
 from ...core.durations import parse_seconds
 from ...core.errors import BadRequest
@@ -32,17 +35,25 @@ class AcquireParams:
     address: str = ""
     """The caller's. It is not part of `holder`, which must be the same for a retry from another address."""
 
-    async def acquire(self, client: Client, wait_s: float | None, *extra: Resource) -> Lease:
+    async def acquire(
+        self, client: Client, wait_s: float | None, *extra: Resource, on_queued: Callable[[], object] | None = None
+    ) -> Lease:
         """Acquire a detached lease, which anyone who knows its token can renew or release."""
-        return await client.acquire(
+        options: AcquireOptions[Lease] = parse_acquire_options(
             [*self.resources, *extra],
-            ttl=self.ttl,
-            timeout=wait_s,
+            self.ttl,
+            wait_s,
             data=self.data,
             holder=format_http_holder(self.address) if self.holder is None else self.holder,
             detached=True,
             auto_renew=False,
+            allow_async=True,
         )
+        wait = Wait()
+        wait.on_queued = on_queued
+        lease = await client._claim(options, on_acquired=None, wait=wait, required=True)  # noqa: SLF001 - for `wait`
+        assert lease is not None, "a denial raises"
+        return lease
 
 
 async def read_json_body(request: Request, *allowed_fields: str) -> dict[str, Any]:

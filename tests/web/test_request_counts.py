@@ -1,0 +1,129 @@
+"""What an HTTP request costs the leader."""
+
+import asyncio
+import json
+import uuid
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+import lessor
+from lessor.client.sansio.session import SessionManager
+from lessor.core import limits
+from lessor.core.bookkeeping import RECORD_PREFIX
+from lessor.core.wire import commands
+from lessor.web.api import idempotency, key_records
+from lessor.web.clients import ClientPool
+
+from .conftest import WebClient, run_app
+from .helpers import call_api
+
+BODY = {"name": "x", "ttl": 600}
+COUNTED = (
+    *(commands.Claim, commands.Renew, commands.Release, commands.Transact, commands.Cancel),
+    *(commands.Validate, commands.GetRegister, commands.Describe, commands.ListClaims),
+)
+"""The other requests keep a session or a watch going, or explain a long wait, so their number depends on time."""
+
+
+@pytest.fixture
+def sent(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+    """The requests of all clients in this process."""
+    operations, call = [], SessionManager.call
+
+    def note_and_call(self: SessionManager, operation: Any, *args: Any, **kwargs: Any) -> Any:
+        if isinstance(operation, COUNTED):
+            operations.append(operation)
+        return call(self, operation, *args, **kwargs)
+
+    monkeypatch.setattr(SessionManager, "call", note_and_call)
+    return operations
+
+
+@pytest.fixture
+def web(service: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[WebClient]:
+    """A server that neither polls nor sweeps, and has checked its rights."""
+
+    async def skip(*_: Any) -> None:
+        pass
+
+    monkeypatch.setattr(idempotency, "POLL_INTERVAL_S", 600)
+    monkeypatch.setattr(key_records, "RIGHTS_TTL_S", 3600)
+    monkeypatch.setattr(key_records.KeyRecords, "sweep", skip)
+    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
+    with run_app(service, "asyncio") as web:
+        release(web, post(web, str(uuid.uuid4()))[1])
+        yield web
+
+
+def post(web: WebClient, key: str, **fields: Any) -> tuple[int, dict[str, Any]]:
+    status, _, content = web.request("POST", "/api/leases", BODY | fields, {"Idempotency-Key": key} if key else {})
+    return status, json.loads(content)
+
+
+def release(web: WebClient, lease: dict[str, Any]) -> None:
+    assert call_api(web, "DELETE", f"/api/leases/{lease['token']}") == {"released": True}
+
+
+def count(operations: list[Any]) -> dict[str, int]:
+    return Counter(type(operation).__name__ for operation in operations)
+
+
+@pytest.mark.parametrize("timeout", [0, 60])
+def test_a_pair(web: WebClient, sent: list[Any], timeout: int) -> None:
+    release(web, post(web, "", timeout=timeout)[1])
+    assert count(sent) == {"Claim": 1, "Release": 1}
+    sent.clear()
+    release(web, post(web, f"pair-{timeout}", timeout=timeout)[1])
+    assert count(sent) == {"Claim": 2, "Release": 1, "Transact": 2}
+
+
+def test_a_renewal_looks_up_only_a_lease_that_it_does_not_know(web: WebClient, service: str, sent: list[Any]) -> None:
+    with lessor.connect(service) as client:
+        own, foreign = post(web, "")[1], client.acquire("y", ttl=600, detached=True, auto_renew=False)
+        sent.clear()
+        renewals = [call_api(web, "POST", f"/api/leases/{token}/renew") for token in [own["token"], foreign.token] * 3]
+        assert count(sent) == {"Renew": 6, "Validate": 1}
+        times = {"waited": 0, "expires_in": 0, "held_for": 0}
+        for renewal in renewals:
+            assert renewal | times == call_api(web, "GET", f"/api/leases/{renewal['token']}") | times
+        release(web, own)
+        foreign.release()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("paths", [[["x"]], [["x"], ["x", "child"]]], ids=["one name", "a name and its child"])
+def test_only_the_first_keyed_waiter_reads_the_queue(web: WebClient, service: str, sent: list[Any], paths) -> None:
+    def wait(number: int) -> None:
+        body = {"path": paths[-1 if number else 0], "ttl": 600, "timeout": 0.01}
+        assert web.request("POST", "/api/leases", body, {"Idempotency-Key": f"{len(paths)}-{number}"})[0] == 409
+
+    with lessor.connect(service) as client:
+        client.acquire("x", ttl=600)
+        wait(0)
+        sent.clear()
+        waiters, repeats = range(1, 6), 10
+        for number in waiters:
+            wait(number)
+        first_round = len(sent)
+        for number in [*waiters] * repeats:
+            wait(number)
+        assert [one for one in sent if isinstance(one, commands.Describe) and one.path[0] == "x"] == []
+        # A waiter also looks at its twins when it is queued, and when each of its two watches starts.
+        assert len(sent) - first_round <= len(waiters) * (repeats + 5)
+
+
+def test_a_burst_checks_the_rights_once(service: str, sent: list[Any]) -> None:
+    async def read_keys() -> None:
+        clients = ClientPool(service)
+        records = key_records.KeyRecords(clients)
+        async with clients.borrow("default") as client:
+            await asyncio.gather(*[records.read(client, f"burst-{number}") for number in range(20)])
+        for sweep in records.sweeps.values():
+            sweep.cancel()
+        await clients.close()
+
+    asyncio.run(read_keys())
+    assert [getattr(one, "path", ()) for one in sent].count((RECORD_PREFIX,)) == 1
