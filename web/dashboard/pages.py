@@ -1,12 +1,13 @@
 """Routes for the dashboard: one static page and its assets. The scripts fetch all their data from the API."""
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from importlib.resources import files
 from importlib.resources.abc import Traversable
 from pathlib import PurePosixPath
 from typing import Final
 
+from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, Response
 from starlette.routing import BaseRoute, Route
@@ -41,11 +42,21 @@ NOT_FOUND_PAGE: Final = """<!doctype html>
 </html>
 """
 
+_Endpoint = Callable[[Request], Awaitable[Response]]
+
 
 def routes(*, show_logout: bool = False) -> list[BaseRoute]:
     root = files(__package__)
     page = (root / "index.html").read_bytes().replace(LOGOUT_PLACEHOLDER, LOGOUT_FORM if show_logout else b"")
-    return [*(_static_route(path, page, "text/html") for path in PAGES), *_asset_routes(root / "static", "/static")]
+    serve_page, assets = _make_endpoint(page, "text/html"), dict(_list_assets(root / "static", ""))
+
+    async def serve_asset(request: Request) -> Response:
+        if (endpoint := assets.get(request.path_params["name"])) is None:
+            raise HTTPException(404)
+        return await endpoint(request)
+
+    # The assets share a route, because every API request is first matched against each of these.
+    return [*(Route(path, serve_page) for path in PAGES), Route("/static/{name:path}", serve_asset)]
 
 
 def not_found_page(request: Request, path_prefix: str = "") -> Response | None:
@@ -60,16 +71,16 @@ def not_found_page(request: Request, path_prefix: str = "") -> Response | None:
     return HTMLResponse(NOT_FOUND_PAGE.format(root=root), 404, HEADERS)
 
 
-def _asset_routes(directory: Traversable, prefix: str) -> Iterator[Route]:
+def _list_assets(directory: Traversable, prefix: str) -> Iterator[tuple[str, _Endpoint]]:
     for entry in directory.iterdir():
-        path = f"{prefix}/{entry.name}"
+        path = prefix + entry.name
         if entry.is_dir():
-            yield from _asset_routes(entry, path)
+            yield from _list_assets(entry, f"{path}/")
         elif media_type := MEDIA_TYPES.get(PurePosixPath(path).suffix):
-            yield _static_route(path, entry.read_bytes(), media_type)
+            yield path, _make_endpoint(entry.read_bytes(), media_type)
 
 
-def _static_route(path: str, content: bytes, media_type: str) -> Route:
+def _make_endpoint(content: bytes, media_type: str) -> _Endpoint:
     etag = f'"{hashlib.sha256(content).hexdigest()[:16]}"'
     headers = HEADERS | {"ETag": etag}
 
@@ -78,4 +89,4 @@ def _static_route(path: str, content: bytes, media_type: str) -> Route:
             return Response(status_code=304, headers=headers)
         return Response(content, media_type=media_type, headers=headers)
 
-    return Route(path, endpoint)
+    return endpoint
