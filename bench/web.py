@@ -1,5 +1,6 @@
 """Runs `lessor web` beside a benchmark's cluster."""
 
+import os
 import socket
 import subprocess
 import sys
@@ -11,7 +12,7 @@ from lessor.testing.local_cluster import LocalCluster
 
 
 @contextmanager
-def run_web(cluster: LocalCluster) -> Iterator[str]:
+def run_web(cluster: LocalCluster, environment: dict[str, str] | None = None) -> Iterator[str]:
     """Run `lessor web`, and yield the base URL of its API once it has reached the cluster."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
@@ -26,7 +27,8 @@ def run_web(cluster: LocalCluster) -> Iterator[str]:
             return False
 
     command = [sys.executable, "-m", "lessor", "web", "--endpoints", cluster.endpoints, "--port", str(port)]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+    env = os.environ | (environment or {})
+    with subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         try:
             cluster.wait_until(is_ready, "lessor web to respond")
             yield api

@@ -12,6 +12,9 @@ table shows medians, so that noise affects all of them alike. Workers are thread
   idle          how much of a core the service needs without clients
   leases kept   the same while it keeps leases alive, over whole renewal periods; ten times as many on lessor alone
   failover      the longest time without a lock when the leader is killed: for one worker, and with waiters in queues
+  HTTP          the time of one call on a kept connection: `lessor web` beside etcd's gateway (grant, lock and revoke)
+  with a key    an acquire that is safe to retry: with an Idempotency-Key, and on etcd with a lease ID of its choice
+  CLI           the time of one command: `lessor lock` and `lessor ls` beside `etcdctl lock` and `etcdctl get`
 
 lessor and etcd write each change to the disks of a majority before they respond. Redis and PostgreSQL are not
 replicated here. Redis writes to its own disk (appendfsync always), and loses locks with it. PostgreSQL keeps advisory
@@ -25,11 +28,13 @@ import sys
 import tempfile
 import time
 from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 from lessor.cli.tables import format_table
 
 from .chart import draw_chart, format_median
+from .interfaces import ROWS, measure_call, prepare_calls
 from .lockers import CACHED, WITHOUT_WAITING
 from .measure import Load, measure_failover, measure_idle, measure_kept, measure_pairs
 from .servers import PACKAGES, PROGRAMS, Server, find_missing_programs, run_server
@@ -62,7 +67,9 @@ def parse_arguments(arguments: list[str]) -> argparse.Namespace:
     )
     parser.add_argument("--kept", type=int, default=10_000, metavar="N", help="leases to keep alive (default 10000)")
     parser.add_argument("--failovers", type=int, default=3, metavar="N", help="leaders to kill (default 3)")
-    parser.add_argument("--one-node", action="store_true", help="only compare a single node with Redis")
+    part = parser.add_mutually_exclusive_group()
+    part.add_argument("--one-node", action="store_true", help="only compare a single node with Redis")
+    part.add_argument("--interfaces", action="store_true", help="only compare HTTP and the CLI with etcd")
     parser.add_argument("--baseline", metavar="COMMIT", help="also measure lessor as it was at this commit")
     parser.add_argument("--directory", type=Path, help="data directory, on a real disk (default: temporary)")
     parser.add_argument("--json", action="store_true", help="print every measured value as JSON")
@@ -103,9 +110,12 @@ def compare(options: argparse.Namespace, names: list[str], directory: Path) -> R
         results.setdefault(workload, {}).setdefault(name, []).append(value)
         print(f"{workload}: {name} {value:.4g}", file=sys.stderr, flush=True)
 
+    def list_rounds(servers: list[Server]) -> list[list[Server]]:
+        firsts = [number % len(servers) for number in range(options.rounds)]
+        return [servers[first:] + servers[:first] for first in firsts]
+
     def record_pairs(servers: list[Server], loads: dict[str, Load]) -> None:
-        for number in range(options.rounds):
-            order = servers[number % len(servers) :] + servers[: number % len(servers)]
+        for order in list_rounds(servers):
             for title, load in loads.items():
                 for server in servers[:1] if load.client else order:
                     rate, cpu_us = measure_pairs(server, load, options.seconds)
@@ -117,6 +127,17 @@ def compare(options: argparse.Namespace, names: list[str], directory: Path) -> R
             record(f"{title}, cores", name, cores)
             record(f"{title}, client's cores", name, client_cores)
 
+    replicated = [name for name in names if name == "etcd" or name not in PROGRAMS]
+    if not options.one_node:
+        with ExitStack() as stack:
+            servers = [stack.enter_context(run_server(name, directory / f"calls-{name}")) for name in replicated]
+            calls = {server: stack.enter_context(prepare_calls(server)) for server in servers}
+            for order, title in product(list_rounds(servers), ROWS):
+                for server in order:
+                    if title in calls[server]:
+                        record(f"{title}, ms", server.name, measure_call(calls[server][title], options.seconds))
+    if options.interfaces:
+        return results
     with ExitStack() as stack:
         single = [name for name in names if name not in PROGRAMS or name == ONE_NODE_RIVAL]
         servers = [stack.enter_context(run_server(name, directory / f"one-{name}", nodes=1)) for name in single]
@@ -137,8 +158,8 @@ def compare(options: argparse.Namespace, names: list[str], directory: Path) -> R
             load = Load("kept", 10 * options.kept, sessions=SESSIONS)
             record_kept(f"{load.size} leases kept in {SESSIONS} sessions", [server], load)
     for number in range(options.failovers):
-        for name in names:
-            for title, load in FAILOVERS.items() if name == "etcd" or name not in PROGRAMS else ():
+        for name in replicated:
+            for title, load in FAILOVERS.items():
                 record(title, name, measure_failover(name, directory / f"{name}-{load.workload}-{number}", load))
     return results
 
@@ -167,7 +188,7 @@ def is_charted(title: str) -> bool:
 def main(arguments: list[str]) -> int:
     """Compare the services that are installed."""
     options = parse_arguments(arguments)
-    wanted = [ONE_NODE_RIVAL] if options.one_node else list(PROGRAMS)
+    wanted = [ONE_NODE_RIVAL] if options.one_node else ["etcd"] if options.interfaces else list(PROGRAMS)
     missing = {name: program for name, program in find_missing_programs().items() if name in wanted}
     for name, program in missing.items():
         print(f"{name} is left out: there is no program {program!r} on PATH ({PACKAGES})", file=sys.stderr)

@@ -19,7 +19,7 @@ from ..upgrade import unpack
 
 NODES = 3
 PROGRAMS = {"etcd": "etcd", "Redis": "redis-server", "PostgreSQL": "postgres"}
-PACKAGES = "install Debian's etcd-server, redis-server and postgresql, or get them from conda-forge"
+PACKAGES = "install Debian's etcd-server, etcd-client, redis-server and postgresql, or get them from conda-forge"
 START_TIMEOUT_S = 60
 KILL_TIMEOUT_S = 10
 
@@ -73,17 +73,17 @@ class LessorServer(Server):
     def __init__(self, name: str, cluster: LocalCluster, environment: dict[str, str]) -> None:
         super().__init__(name, list(cluster.endpoint_of.values()))
         self.client, self.client_environment = "lessor", environment
-        self._cluster = cluster
+        self.cluster = cluster
 
     @property
     def pids(self) -> list[int]:
-        return [self._cluster.pid(node) for node in self._cluster.running]
+        return [self.cluster.pid(node) for node in self.cluster.running]
 
     def kill_leader(self) -> str:
         """Kill the leader and return its endpoint."""
-        leader = self._cluster.wait_for_leader()
-        self._cluster.kill(leader)
-        return self._cluster.endpoint_of[leader]
+        leader = self.cluster.wait_for_leader()
+        self.cluster.kill(leader)
+        return self.cluster.endpoint_of[leader]
 
 
 def find_missing_programs() -> dict[str, str]:

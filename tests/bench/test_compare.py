@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from bench.compare.etcd_client import decode_message, encode_message
+from bench.compare.interfaces import ROWS
 from lessor.client.runtime.interpreter import build_environment
 
 from ..support.project import ROOT
@@ -42,6 +43,7 @@ def test_services_without_a_program_are_left_out_and_named(tmp_path: Path) -> No
         "one lock",
         "cached lock",
     }
+    assert [title for title in found if title.startswith(("HTTP", "CLI"))] == [f"{title}, ms" for title in ROWS]
     assert all(len(samples["lessor"]) == 1 for samples in found.values())
     assert all(rate > 0 for (rate,) in rates.values())
 
@@ -54,6 +56,16 @@ def test_one_node_can_be_compared_with_redis_alone() -> None:
     header, *rows = (re.split(r"\s{2,}", line.strip()) for line in done.stdout.splitlines())
     assert header == ["MEDIANS", "lessor", "Redis", "lessor : Redis"]
     assert [row[0] for row in rows] == [f"one node, own locks, 1 worker, {unit}" for unit in ("pairs/s", "CPU µs/pair")]
+    assert not any("-" in row for row in rows)
+
+
+@pytest.mark.skipif(not (shutil.which("etcd") and shutil.which("etcdctl")), reason="etcd is not installed")
+def test_http_and_the_cli_can_be_compared_with_etcd_alone() -> None:
+    done = run(*LITTLE, "--interfaces", path=os.environ["PATH"])
+    assert done.returncode == 0, done.stderr
+    header, *rows = (re.split(r"\s{2,}", line.strip()) for line in done.stdout.splitlines())
+    assert header == ["MEDIANS", "lessor", "etcd", "lessor : etcd"]
+    assert [row[0] for row in rows] == [f"{title}, ms" for title in ROWS]
     assert not any("-" in row for row in rows)
 
 
