@@ -1,6 +1,7 @@
 """`Idempotency-Key`: a request is granted once, however often and through whichever process it is retried."""
 
 import asyncio
+import hashlib
 import http.client
 import json
 import signal
@@ -346,11 +347,16 @@ def test_a_wait_keeps_its_turn_if_no_earlier_wait_is_in_its_way(
 
 @pytest.mark.slow
 def test_a_repeated_wait_learns_that_its_key_was_used_on_another_instance(
-    web: WebClient, other: WebClient, key: str, client: lessor.Client
+    web: WebClient, service: str, key: str, client: lessor.Client
 ) -> None:
-    with client.lock("x"):
+    """The long wait keeps its attempt from polling and from watching, so only the short one can find out."""
+    with client.lock("x"), closing(start_post(web, key, BODY | {"timeout": 60})):
+        until(lambda: len(client.describe("x")) == 2, "the request is queued")
         assert post(web, key, BODY | {"timeout": 0.01})[0] == 409
-        client.release(post(other, key, BODY | {"name": "y", "timeout": 30})[1]["token"])
+        # Another instance can record a grant if the service passes over this one's claim for a while.
+        path = RECORD_PREFIX, hashlib.sha256(key.encode()).hexdigest()
+        with lessor.connect(service, WEB_NAMESPACE) as keys, keys.lock(path) as lock:
+            lock.write(key_records.KeyRecord("another request", 0, time.time(), lock.token).encode())
         assert post(web, key, BODY | {"timeout": 0.01})[0] == 422
 
 
