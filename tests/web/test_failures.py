@@ -76,3 +76,13 @@ def test_an_event_stream_returns_504_if_the_nodes_are_unreachable(
         for query in ("", "?name=x", "?since=3"):
             status, headers, _ = web.request("GET", f"/api/events{query}")
             assert (status, headers["Content-Type"]) == (504, "application/json")
+
+
+def test_a_reconnect_in_an_outage_gets_a_stream_that_ends(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With any other status, an `EventSource` would not try again."""
+    monkeypatch.setattr(clients, "connect", partial(connect, request_timeout=0.1))
+    with serve(DEAD_ENDPOINT) as web:
+        status, headers, content = web.request("GET", "/api/events?name=x", headers={"Last-Event-ID": "7"})
+        assert (status, headers["Content-Type"]) == (200, "text/event-stream; charset=utf-8")
+        assert json.loads(content.removeprefix(b"id: 7\nevent: error\ndata: "))["code"] == "unavailable"
+        assert web.request("GET", "/api/events?name=", headers={"Last-Event-ID": "7"})[0] == 400

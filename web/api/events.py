@@ -17,7 +17,7 @@ from ...core import limits
 from ...core.bookkeeping import Listing
 from ...core.wire.events import Event
 from ..clients import ClientPool
-from ..errors import error_body
+from ..errors import classify, error_body
 from .requests import get_query_flag, get_query_param, list_name_warnings, parse_target, parse_uint
 from .views import serialize_event, serialize_missed
 
@@ -26,6 +26,8 @@ KEEPALIVE_INTERVAL_S: Final = 15
 
 HEADERS: Final = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no"}
 """Disable compression and buffering in proxies such as nginx, since both delay events."""
+
+TRANSIENT_STATUSES: Final = (503, 504)
 
 
 class EventStreams:
@@ -37,6 +39,20 @@ class EventStreams:
         self._stopped = False
 
     async def subscribe(self, request: Request) -> Response:
+        """Open an event stream. A reconnect that may succeed later gets its error as an event.
+
+        A browser's `EventSource` gives up on any status but 200, and tries again only if a stream ends.
+        """
+        try:
+            return await self._open(request)
+        except LessorError as error:
+            if not request.headers.get("last-event-id") or classify(error).status not in TRANSIENT_STATUSES:
+                raise
+            revision = _parse_since(request) or 0
+            text = f"id: {revision}\n{_format_error(error, revision)}"  # an event without an ID may clear the last one
+            return Response(text, headers=HEADERS, media_type="text/event-stream")
+
+    async def _open(self, request: Request) -> Response:
         """Open an event stream, starting now or after a given revision.
 
         Everything that can fail happens before the response starts, so that errors get the right status code.
@@ -82,7 +98,7 @@ class EventStreams:
             try:
                 event = await _read_event(watch, listing)
             except LessorError as error:
-                yield _format_error(error, watch)
+                yield _format_error(error, watch.revision)
                 return  # the subscriber reconnects, and resumes after the last ID
             if watch.closed:
                 return
@@ -158,9 +174,9 @@ def _format_checkpoint(comment: str, watch: Watch) -> str:
     return f": {comment}\nid: {watch.revision}\nevent: checkpoint\ndata:{data}\n\n"
 
 
-def _format_error(error: LessorError, watch: Watch) -> str:
+def _format_error(error: LessorError, revision: int) -> str:
     """Format the last message of a stream that cannot continue. Its data includes the body of an HTTP error."""
-    data = json.dumps(_make_notice("error", watch.revision) | error_body(error))
+    data = json.dumps(_make_notice("error", revision) | error_body(error))
     return f"event: error\ndata: {data}\n\n"
 
 
