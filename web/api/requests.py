@@ -5,6 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
+from starlette.convertors import StringConvertor, register_url_convertor
 from starlette.requests import Request
 
 from ...client.aio.client import Client, Lease
@@ -14,11 +15,23 @@ from ...client.shared.waiting import Wait
 from ...core import limits
 from ...core.durations import parse_seconds
 from ...core.errors import BadRequest
+from ...core.wire.codec import INT_MAX
 from ...core.wire.resources import Resource
 from ..callers import format_http_holder, get_caller_host
 from ..errors import BodyTooLarge
 
 FALSE_WORDS: Final = ("false", "0", "no", "n", "off")
+
+DIGITS_MAX: Final = len(str(INT_MAX))
+
+
+class _Digits(StringConvertor):
+    """Starlette's `int` would fail on thousands of digits before any handler could refuse them."""
+
+    regex = "[0-9]+"
+
+
+register_url_convertor("digits", _Digits())
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,8 +77,8 @@ async def read_json_body(request: Request, *allowed_fields: str) -> dict[str, An
     content = b""
     async for chunk in request.stream():
         content += chunk
-        if len(content) > limits.WEB_MESSAGE_BYTES_MAX:
-            raise BodyTooLarge(f"the body must be at most {limits.WEB_MESSAGE_BYTES_MAX} bytes")
+        if len(content) > limits.WEB_BODY_BYTES_MAX:
+            raise BodyTooLarge(f"the body must be at most {limits.WEB_BODY_BYTES_MAX} bytes")
     try:
         body = json.loads(content or b"{}", object_pairs_hook=_reject_conflicting_keys)
     except BadRequest:
@@ -76,8 +89,7 @@ async def read_json_body(request: Request, *allowed_fields: str) -> dict[str, An
         return {}
     if not isinstance(body, dict):
         raise BadRequest("the body must be a JSON object")
-    _reject_unknown_fields(body, *allowed_fields)
-    return body
+    return _select_fields(body, *allowed_fields)
 
 
 async def parse_acquire_params(request: Request, default_namespace: str) -> AcquireParams:
@@ -152,10 +164,15 @@ def get_query_flag(request: Request, name: str) -> bool:
 
 
 def get_fencing_token(request: Request) -> int:
-    """Return the fencing token from the URL path."""
-    token = request.path_params["token"]
-    assert isinstance(token, int), "the route declares {token:int}"
-    return token
+    return get_path_number(request, "token")
+
+
+def get_path_number(request: Request, name: str) -> int:
+    """Return a number from the URL's path, which the route declares as `{name:digits}`."""
+    text: str = request.path_params[name]
+    if len(text) > DIGITS_MAX:
+        raise BadRequest(f"the {name} in the URL must have at most {DIGITS_MAX} digits, got {len(text)}")
+    return int(text)
 
 
 def get_string(body: dict[str, Any], name: str, default: str | None = None) -> str:
@@ -189,10 +206,12 @@ def _reject_conflicting_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return fields
 
 
-def _reject_unknown_fields(fields: dict[str, Any], *allowed_fields: str) -> None:
+def _select_fields(fields: dict[str, Any], *allowed_fields: str) -> dict[str, Any]:
+    """Refuse unknown fields, and leave out those that are null, which is how Go and .NET send an unset one."""
     for name in fields:
         if name not in allowed_fields:
             raise BadRequest(f"unknown field {name!r:.80}; valid fields are {', '.join(allowed_fields)}")
+    return {name: value for name, value in fields.items() if value is not None}
 
 
 def _parse_resources(body: dict[str, Any]) -> list[Resource]:
@@ -209,7 +228,7 @@ def _parse_resources(body: dict[str, Any]) -> list[Resource]:
 
 
 def _parse_resource_item(item: dict[str, Any], body: dict[str, Any]) -> Resource:
-    _reject_unknown_fields(item, "path", "mode")
+    item = _select_fields(item, "path", "mode")
     if "mode" in body and body["mode"] != item.get("mode", "write"):
         raise BadRequest('"mode" conflicts with "resources"; set "mode" on each resource instead')
     return _parse_resource(item.get("path"), item)
@@ -223,6 +242,8 @@ def _parse_resource(path: Any, fields: dict[str, Any]) -> Resource:
         return read(*path)
     if mode == "write":
         return write(*path)
-    if isinstance(mode, dict) and set(mode) <= {"units", "limit"} and all(type(n) is int for n in mode.values()):
-        return units(path, mode.get("units", 1), mode.get("limit"))
+    if isinstance(mode, dict) and set(mode) <= {"units", "limit"}:
+        numbers = _select_fields(mode, "units", "limit")
+        if all(type(number) is int for number in numbers.values()):
+            return units(path, numbers.get("units", 1), numbers.get("limit"))
     raise BadRequest(f'mode must be "write", "read" or an object such as {{"units": 1, "limit": 4}}, got {mode!r:.80}')
