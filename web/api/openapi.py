@@ -135,8 +135,8 @@ SCHEMAS: Final[dict[str, Schema]] = {
     "Renewal": _object(**HELD_FIELDS)
     | {
         "required": ["token", "waited", "expires_in"],
-        "description": "Under load, fields other than `token`, `waited` and `expires_in` may be missing or "
-        "out of date.",
+        "description": "Fields other than `token`, `waited` and `expires_in` describe the lease as this instance last "
+        "saw it, with `held_for` brought up to date. Under load, they may be missing.",
     },
     "Leases": _page("leases", "Lease"),
     "Mark": _object(
