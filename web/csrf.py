@@ -5,6 +5,7 @@ attacker can point their own domain at this machine (DNS rebinding). `Host` then
 address, so IP addresses are always safe to accept.
 """
 
+import functools
 import ipaddress
 import re
 import socket
@@ -76,11 +77,16 @@ class CsrfMiddleware:
         return ""
 
     def _is_allowed_host(self, host: str) -> bool:
-        try:
-            ipaddress.ip_address(host.strip("[]"))
-        except ValueError:
-            return host.removesuffix(".") in self._hosts
-        return True
+        return host.removesuffix(".") in self._hosts or _is_ip_address(host)
+
+
+@functools.lru_cache(maxsize=16)  # every request has a host, and parsing it is slow
+def _is_ip_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host.strip("[]"))
+    except ValueError:
+        return False
+    return True
 
 
 def _is_same_origin(origin: str, host: str, port: str | None) -> bool:
