@@ -170,6 +170,10 @@ class RenewalRun:
     who: KeyName
     leases: Annotated[bytes, MaxBytes(limits.STATE_BYTES_MAX)]
 
+    def list_names(self) -> list[tuple[str, list[str]]]:
+        """Return the namespace and path of everything that was renewed, without building the events."""
+        return [(lease[2], path) for lease in loads(self.leases) for path in lease[4:]]
+
     def expand(self, after: int = 0) -> Iterator[Event]:
         """Yield the events whose revision is above `after`."""
         after = max(after, self.revision - self.count)

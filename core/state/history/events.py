@@ -204,13 +204,13 @@ class History:
         if not self._items or (revisions := self._watched.find(page.query, page.cursor)) is None:
             return
         for revision in revisions:
-            page.scan((), revision - 1)
             if revision <= self._evicted_upto(revision) or page.is_full():
+                page.scan((), revision - 1)
                 return
             item = self._items[self._find_after(revision - 1)]
             if isinstance(item, RenewalRun):
                 page.meter.work += EXPANSION_COST * item.count
-            page.scan(item.expand(revision - 1) if isinstance(item, RenewalRun) else [item], revision)
+            page.scan(item.expand(page.cursor) if isinstance(item, RenewalRun) else [item], revision)
         page.scan((), self._items[-1].revision)
 
     def read_archive(self, page: PageBuilder) -> Sliced[None]:
