@@ -38,9 +38,11 @@ def _find_scopes(topic: bytes, identity: Identity | None) -> list[bytes]:
 class _Subscriber:
     key: str
     identity: Identity | None
-    """The key's owner and rights at the time of the latest subscription."""
+    """The key's owner and rights at the time of the first refused subscription, or else of the latest one."""
     scopes: set[bytes]
     """The topics of the rights that its subscriptions rely on."""
+    was_refused: bool = False
+    """Whether it has asked for a topic of which it could see nothing."""
 
     def has_lost_access(self, identity: Identity | None) -> bool:
         return identity is None or not all(scope in restrict_topic(scope, identity) for scope in self.scopes)
@@ -76,9 +78,13 @@ class FeedRights:
         key, action, topic = str(request.get("User-Id")), request.bytes[:1], request.bytes[1:]
         identity = self._identify(key)
         if action == SUBSCRIBE:
-            previous = self._subscribers.get(fd)
-            scopes = previous.scopes if previous is not None and previous.key == key else set()
-            self._subscribers[fd] = _Subscriber(key, identity, scopes.union(_find_scopes(topic, identity)))
+            subscriber = self._subscribers.get(fd)
+            if subscriber is None or subscriber.key != key:
+                subscriber = self._subscribers[fd] = _Subscriber(key, identity, set())
+            scopes = _find_scopes(topic, identity)
+            subscriber.scopes.update(scopes)
+            if not subscriber.was_refused:
+                subscriber.identity, subscriber.was_refused = identity, not scopes
         topics = restrict_topic(topic, identity)
         for allowed in topics:
             self._socket.setsockopt(zmq.SUBSCRIBE if action == SUBSCRIBE else zmq.UNSUBSCRIBE, allowed)
@@ -91,7 +97,10 @@ class FeedRights:
             self._disconnect(self._ignored.pop())
 
     def enforce(self) -> None:
-        """Disconnect the subscribers that get more than their keys now allow. Call this before publishing."""
+        """Disconnect the subscribers that get more than their keys now allow, or that may now get a refused topic.
+
+        Call this before publishing.
+        """
         revocations = self._socket.revocations()
         if revocations == self._revocations:
             return
@@ -102,8 +111,8 @@ class FeedRights:
                 if self._disconnect(fd) and self._counters is not None:
                     owner = f"the key of {subscriber.identity.name!r}" if subscriber.identity else "a key"
                     self._counters.warn("keys_removed", f"{owner} was removed or lost a right; closing its feed")
-            elif not subscriber.scopes and identity != subscriber.identity:
-                self._disconnect(fd)  # it has no events to miss, and will subscribe again with its new rights
+            elif subscriber.was_refused and identity != subscriber.identity:
+                self._disconnect(fd)  # it will subscribe again with its new rights
 
     def _disconnect(self, fd: int) -> bool:
         """Return whether the connection was still open."""

@@ -176,3 +176,14 @@ def test_a_subscriber_that_could_see_nothing_gets_its_first_right(feed: Feed) ->
     feed.allow("team", A, B)
     feed.receives(reader, "a")
     assert not feed.counts["keys_removed"]
+
+
+def test_a_subscriber_gets_a_topic_back_with_its_right_although_it_has_kept_another(feed: Feed) -> None:
+    feed.allow("team", A, B)
+    reader = feed.connect("team", b"a\0", reconnects=True)
+    reader.send(b"\1b\0")
+    feed.receives(reader, "b")
+    feed.allow("team", B)
+    feed.receives(reader, "b", "reconnected")  # topics are sent in order, so the first has been refused by now
+    feed.allow("team", A, B)
+    feed.receives(reader, "a")
