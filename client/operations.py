@@ -563,30 +563,33 @@ def list_claims_on(namespace: str, path: tuple[str, ...], cluster: ClusterView) 
 def list_first_holders(namespace: str, path: tuple[str, ...], cluster: ClusterView) -> Steps[list[LeaseView]]:
     """Fetch the holders on the first page of `list_claims_on`. An exclusive holder of the path is always among them."""
     page = expect((yield Describe(namespace, path)), ClaimPage)
-    return [to_lease_view(info, cluster.anchor) for info in page.claims if info.token]
+    return [view for view in _to_lease_views(page, cluster.anchor) if view.token]
 
 
 def describe_path(namespace: str, path: tuple[str, ...], cluster: ClusterView) -> Steps[Description]:
     """Fetch the same claims as `list_claims_on`, along with everything else that the service knows about the path."""
     page = expect((yield Describe(namespace, path)), ClaimPage)
-    clock_ms = cluster.anchor.clock_ms
-    views = yield from _complete_page(page, namespace, path, cluster)
-    (path_info,) = page.path_info
-    return build_description(views, path_info, clock_ms)
+    return (yield from _complete_description(page, namespace, path, cluster))
 
 
 def excerpt_path(namespace: str, path: tuple[str, ...], cluster: ClusterView) -> Steps[Excerpt]:
     """Like `describe_path`, but past a page of holders and a page of waiters, the claims may be only counted."""
     page = expect((yield Describe(namespace, path)), ClaimPage)
-    clock_ms, (path_info,) = cluster.anchor.clock_ms, page.path_info
     if not page.cursor or cluster.state_version < versions.OVERLAP_LISTINGS:
-        views = yield from _complete_page(page, namespace, path, cluster)
-        return Excerpt.of(build_description(views, path_info, clock_ms))
+        return Excerpt.of((yield from _complete_description(page, namespace, path, cluster)))
+    clock_ms, (path_info,) = cluster.anchor.clock_ms, page.path_info
     views = _to_lease_views(page, cluster.anchor)
     found = expect((yield ListOverlapping(namespace, path, 0, limits.LIST_PAGE_MAX)), ClaimNumbers)
     views += select_overlapping((yield from _read_claims(namespace, path, [found], views, cluster)), path)
     listed = Excerpt.of(build_description(views, path_info, clock_ms))  # some may have ended before they were counted
     return Excerpt(listed.description, max(listed.held, found.held), max(listed.waiting, found.waiting))
+
+
+def _complete_description(
+    page: ClaimPage, namespace: str, path: tuple[str, ...], cluster: ClusterView
+) -> Steps[Description]:
+    clock_ms, (path_info,) = cluster.anchor.clock_ms, page.path_info
+    return build_description((yield from _complete_page(page, namespace, path, cluster)), path_info, clock_ms)
 
 
 def _complete_page(
