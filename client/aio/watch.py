@@ -231,6 +231,8 @@ class Watch(WatchIO):
             raise
         finally:
             self._interrupt = None
+        if self._state.reveals_missing_hint(page):  # a node may have applied rights that have grown since
+            self._connection.feed.leave(self._state)  # so that it subscribes again
         self._state.handle_page(page, history)
         self._log.record_success()
         self._next_poll_at = self._state.schedule_poll(self._now())

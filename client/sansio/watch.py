@@ -64,11 +64,15 @@ MIN_REQUEST_TIMEOUT_S: Final = 0.5
 """The minimum timeout for a request, however short the caller's timeout is. Without it, repeated calls with a timeout
 of 0 would never return an event."""
 
+UNREAD_HINTS_MAX: Final = 100
+"""After this many hints between two requests, the feed stops decoding events for a watch that has a poll due."""
+
 
 class WatchState:
     """The state of a watch. Every event up to `revision` has been returned to the user.
 
-    The feed's thread sets `has_feed`, and calls `hint` and `note_lost_hints`. Everything else belongs to the reader.
+    The feed's thread sets `has_feed`, and calls `hint`, `hint_blindly` and `note_lost_hints`. Everything else belongs
+    to the reader.
     """
 
     def __init__(self, namespace: str, name: Name | None, since: int | None, *, below: bool) -> None:
@@ -87,6 +91,10 @@ class WatchState:
         self.has_lost_hints = False
         self._hinted_revision = 0  # the latest wanted event on the feed
         self._unwanted_revision = 0
+        self._unread_hints = 0
+        self._has_blind_hint = False  # only a request that begins later clears it
+        self._is_reading = False  # whether a request is under way
+        self._is_checking_feed = False  # whether only the timer of an idle watch has called for the poll
         self._catching_up = True
         self._poll_interval_s = POLL_INTERVAL_MIN_S
         self.revision = since or 0
@@ -99,7 +107,14 @@ class WatchState:
     @property
     def is_poll_due(self) -> bool:
         """Whether the service may have events that have not been read yet."""
-        return self._catching_up or self._cursor is None or self._hinted_revision > self._cursor
+        if self._catching_up or self._has_blind_hint:
+            return True
+        return self._cursor is None or self._hinted_revision > self._cursor
+
+    @property
+    def is_unread(self) -> bool:
+        """Whether a poll has long been due, so that no event could change what the reader does next."""
+        return self._unread_hints >= UNREAD_HINTS_MAX and not self._is_reading and self.is_poll_due
 
     @property
     def needs_reader(self) -> bool:
@@ -120,13 +135,25 @@ class WatchState:
         return operations.events_since(self.namespace, self._name, revision, below=self.below)
 
     def begin_request(self, history: History) -> None:
-        """Take the starting revision to belong to the history that the client knows at the first request."""
+        """Note that a request is about to be sent. The starting revision belongs to the history at the first one."""
         self._history = self._history or history
+        self._is_reading, self._unread_hints = True, 0
+        if self._has_blind_hint:
+            self._catching_up = True  # its revision is unknown, so read to the end
+            self._has_blind_hint = False
+
+    def reveals_missing_hint(self, page: Events) -> bool:
+        """Return whether a response, not yet handled, has an event that the feed should have announced."""
+        if not (self._is_checking_feed and self.has_feed):
+            return False
+        heard = max(self._hinted_revision, self._unwanted_revision)
+        return True in [event.revision > heard and self.is_wanted(event) for event in page.events]
 
     def handle_page(self, page: Events, history: History = NO_HISTORY) -> None:
         """Handle the response to `next_request`. Without `history`, a new cluster's revisions could pass as ours."""
         is_replaced = self._history is not None and not history.continues(self._history)
         self._history = history
+        self._is_reading = self._is_checking_feed = False
         if self._cursor is None:
             self._cursor = self.revision = page.revision
             self._catching_up = self._hinted_revision > page.revision
@@ -150,6 +177,7 @@ class WatchState:
 
     def hint(self, events: Sequence[Event]) -> None:
         """Note the latest wanted revision on the feed, so that the watch reads up to it."""
+        self._unread_hints += len(events)
         for event in events:
             if not event.concerns(self.namespace, self.path, below=self.below):
                 continue
@@ -159,6 +187,10 @@ class WatchState:
                     self._hinted_revision = event.revision
             elif event.revision > self._unwanted_revision:
                 self._unwanted_revision = event.revision
+
+    def hint_blindly(self) -> None:
+        """Note an event that was not decoded. A request that is under way may be too early for it."""
+        self._has_blind_hint = True
 
     def note_lost_hints(self) -> None:
         """Note that the feed may have left out events, or may do so in the next moments."""
@@ -177,6 +209,7 @@ class WatchState:
 
     def request_poll(self) -> None:
         """Force a poll even though the feed has announced no event."""
+        self._is_checking_feed = not self.is_poll_due and self._poll_interval_s >= POLL_INTERVAL_MAX_S
         self._catching_up = True
 
     def next_poll_interval(self) -> float:

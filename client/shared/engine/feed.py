@@ -10,7 +10,6 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 import zmq
@@ -42,6 +41,8 @@ BURST: Final = 32
 RETRY_S: Final = 0.5
 """The delay before another attempt to open the sockets. The watches poll meanwhile."""
 
+UNREADABLE: Final = "cannot read the event feed, so watches poll until that works again: %s"
+
 
 class Feed:
     """Passes hints to the watches that have joined. It keeps neither them nor their client alive."""
@@ -56,6 +57,7 @@ class Feed:
         self._context: sockets.Context | None = None
         self._subscriber: FeedSubscriber | None = None
         self._local_node: object = None
+        self._start_error: str | None = None
         self._is_live = self._has_warned = False
         register_fork_reset(self, reset=retain_for_parent)
 
@@ -68,8 +70,13 @@ class Feed:
             self._members[state] = weakref.WeakMethod(wake)
             self._announce(state)
         if not self._running.locked():
-            with suppress(RuntimeError):  # no thread is to be had, so the watch polls, and tries again each time
-                native.start_bare_thread(self._run)
+            try:
+                native.start_bare_thread(self._launch)
+            except RuntimeError as error:  # the watch polls, and tries again each time
+                self._start_error = str(error)
+        if self._start_error is not None and not self._has_warned:
+            self._has_warned = True
+            log.warning(UNREADABLE, self._start_error)  # here, since `log_from_engine` would need a thread
 
     def leave(self, state: WatchState) -> None:
         """Stop passing hints to `state`. Idempotent."""
@@ -90,10 +97,25 @@ class Feed:
 
     # --- the feed's thread -------------------------------------------------------------------------------------------
 
+    def _launch(self) -> None:
+        """Start the feed's thread from a bare one, so that `join` neither waits nor takes the locks of `threading`.
+
+        A bare thread cannot do the work itself. Once it joins a thread or logs, `threading` lists it forever.
+        """
+        mark_internal_thread()
+        if self._claim_thread():
+            try:
+                native.start_thread(self._run, "lessor-feed")
+            except (RuntimeError, MemoryError) as error:
+                self._start_error = str(error) or "out of memory"
+                self._running.release()
+
+    def _claim_thread(self) -> bool:
+        return bool(self._members) and self._running.acquire(blocking=False)
+
     def _run(self) -> None:
         mark_internal_thread()
-        # Check again after the release, since a watch that joined just before it has started no thread.
-        while self._members and self._running.acquire(blocking=False):
+        while True:
             try:
                 self._serve()
             except Exception as error:  # noqa: BLE001 - the watches do not depend on the feed
@@ -101,13 +123,14 @@ class Feed:
                 native.sleep(RETRY_S)
             finally:
                 self._running.release()
+            if not self._claim_thread():  # a watch that joined just before the release has started no thread
+                return
 
     def _report(self, error: Exception) -> None:
         if not self._has_warned:
             self._has_warned = True
-            message = "cannot read the event feed, so watches poll until that works again: %s"
             is_shortage = isinstance(error, NoDescriptors | OSError)
-            log_from_engine(log, logging.WARNING, message, error, error=None if is_shortage else error)
+            log_from_engine(log, logging.WARNING, UNREADABLE, error, error=None if is_shortage else error)
 
     def _serve(self) -> None:
         """Read the feed until no watch is left."""
@@ -116,8 +139,7 @@ class Feed:
             waker = self._waker = make_waker()
             self._changed.extend(self._members.copy())
             drained_at = time.monotonic()
-            while self._members:
-                subscriber = self._update_subscriptions()
+            while self._members and (subscriber := self._update_subscriptions()) is not None:
                 delay_ms = CHECK_CONNECTED_MS if subscriber.check() and subscriber.is_connected else CHECK_MS
                 messages = subscriber.receive(BURST)
                 for frames in messages:
@@ -135,27 +157,28 @@ class Feed:
             self._disconnect()
             self._topics = FeedTopics()
 
-    def _update_subscriptions(self) -> FeedSubscriber:
+    def _update_subscriptions(self) -> FeedSubscriber | None:
+        """Return the subscriber, or None if the client has been collected, along with its watches."""
+        if (protocol := self._protocol()) is None:
+            self._members.clear()
+            return None
         while self._changed:
             state = self._changed.popleft()
             self._topics.remove(state)
             if state in self._members:
                 self._topics.add(state, encode_topic(state.namespace, state.path))
                 self._tell_liveness(state)
-        subscriber, protocol = self._subscriber, self._protocol()
-        if protocol is None:  # the client has been collected, and so have its watches
-            self._members.clear()
-        is_outdated = protocol is not None and protocol.local_node is not self._local_node
-        if subscriber is None or is_outdated or self._topics.needs_new_connections:
+        subscriber = self._subscriber
+        if subscriber is None or protocol.local_node is not self._local_node or self._topics.needs_new_connections:
             subscriber = self._connect(protocol)
         for topic in self._topics.take_subscriptions():
             subscriber.subscribe(topic)
         return subscriber
 
-    def _connect(self, protocol: Protocol | None) -> FeedSubscriber:
+    def _connect(self, protocol: Protocol) -> FeedSubscriber:
         self._disconnect()
-        endpoints, credentials = (protocol.endpoints, protocol.credentials) if protocol else ([], None)
-        node = self._local_node = protocol.local_node if protocol else None
+        endpoints, credentials = protocol.endpoints, protocol.credentials
+        node = self._local_node = protocol.local_node
         if find_directory(endpoints):
             endpoints, credentials = ([node.address], node.credentials) if node else ([], None)
         self._topics.start_over()
@@ -175,6 +198,11 @@ class Feed:
 
     def _deliver(self, frames: list[bytes]) -> None:
         if not (states := self._topics.route(frames[0])):
+            return
+        if all(state.is_unread for state in states):
+            for state in states:
+                state.hint_blindly()
+                self._wake(state)  # its reader may have caught up since the check
             return
         try:
             events = [decode_event(frames)]

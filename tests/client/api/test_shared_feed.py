@@ -6,21 +6,25 @@ import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
 import lessor
+from lessor.client.operations import Events
 from lessor.client.sansio import feed as topics
-from lessor.client.sansio.watch import WatchState
+from lessor.client.sansio.cluster import NO_HISTORY
+from lessor.client.sansio.watch import POLL_INTERVAL_MAX_S, WatchState
 from lessor.client.shared.engine import feed
 from lessor.core.errors import Malformed
 from lessor.platforms.fd_limits import NoDescriptors
+from lessor.transport.topics import encode_topic
 
 from ...support.nodes import running_node
 from ...support.platforms import needs_linux
 from ...support.sockets import free_port
 from ...support.waiting import until
+from ...transport.test_feed import event as make_event
 
 SOON_S = 60.0
 
@@ -37,7 +41,7 @@ def count_descriptors():
 def wait_subscribed(node, client, count):
     def is_subscribed():
         waiting = [each for each in client._connection.feed._members.copy() if each.has_feed and not each.is_poll_due]
-        return len(waiting) == count == len(node._node._feed._topics)
+        return len(waiting) == count <= len(node._node._feed._topics)
 
     until(is_subscribed, "the node has every subscription")
 
@@ -143,41 +147,118 @@ def test_a_watch_polls_soon_if_the_feed_has_an_event_that_it_cannot_decode(clien
         until(lambda: (client.acquire("x").release(), watch._state.has_lost_hints)[1], "it knows of the event")
 
 
-@pytest.mark.parametrize("shortage", ["threads", "descriptors"])
+@pytest.mark.parametrize("shortage", ["start_bare_thread", "start_thread", "make_waker"])
 def test_a_watch_does_without_the_feed_during_a_shortage(client, monkeypatch, caplog, shortage):
     refused = threading.Event()
 
     def refuse(*_):
         refused.set()
-        raise RuntimeError("can't start new thread") if shortage == "threads" else NoDescriptors("none left")
+        raise NoDescriptors("none left") if shortage == "make_waker" else RuntimeError("can't start new thread")
 
     since = client.revision()
     client.acquire("x").release()
     monkeypatch.setattr(feed, "RETRY_S", 0.01)
     watch = client.watch("x", since=since)
-    with monkeypatch.context() as patch:
-        patch.setattr(*((feed.native, "start_bare_thread") if shortage == "threads" else (feed, "make_waker")), refuse)
+    with monkeypatch.context() as patched:
+        patched.setattr(feed if shortage == "make_waker" else feed.native, shortage, refuse)
         assert [watch.next(SOON_S).kind for _ in range(2)] == ["granted", "released"]
         assert refused.wait(SOON_S)
+        until(lambda: (watch.next(0), "cannot read the event feed" in caplog.text)[1], "the warning")
         assert not watch._state.has_feed
     with watch:
         assert hear(client, watch, "x").kind == "granted"
-    assert caplog.text.count("cannot read the event feed") == (shortage == "descriptors")
+    assert caplog.text.count("cannot read the event feed") == 1
 
 
-def test_a_watch_that_was_refused_subscribes_again(client, monkeypatch):
+@pytest.fixture
+def sent(monkeypatch):
+    """The topics that have been subscribed to. Any of them may be sent more than once."""
+    found, subscribe = set(), feed.FeedSubscriber.subscribe
+    monkeypatch.setattr(feed.FeedSubscriber, "subscribe", lambda *args: (subscribe(*args), found.add(args[1])))
+    return found
+
+
+def test_a_watch_that_was_refused_subscribes_again(client, monkeypatch, sent):
     """A node with keys applies the rights that a key has when it subscribes."""
-    sent, subscribe = [], feed.FeedSubscriber.subscribe
-    monkeypatch.setattr(feed.FeedSubscriber, "subscribe", lambda *args: (subscribe(*args), sent.append(args[1])))
     with client.watch("other"), client.watch("x") as watch:
         until(lambda: len(sent) == 2, "both have subscribed")
+        sent.clear()
         watch._state.request_poll()
-        with monkeypatch.context() as patch:
-            patch.setattr(client._connection, "request", Mock(side_effect=lessor.NotAllowed("no right")))
+        with monkeypatch.context() as patched:
+            patched.setattr(client._connection, "request", Mock(side_effect=lessor.NotAllowed("no right")))
             with pytest.raises(lessor.NotAllowed):
                 watch.next(0)
         watch.next(0)
-        until(lambda: len(sent) == 3, "it has subscribed again")
+        until(lambda: encode_topic(client.namespace, ("x",)) in sent, "it has subscribed again")
+
+
+def test_a_watch_subscribes_again_if_its_poll_finds_an_event_that_was_never_announced(client, monkeypatch, sent):
+    monkeypatch.setattr(feed.Feed, "_deliver", lambda *_: None)
+    with client.watch("other"), client.watch("x") as watch:
+        state = watch._state
+        until(lambda: len(sent) == 2 and state.has_feed and state.has_lost_hints, "both have subscribed")
+        until(lambda: (watch.next(0), not state.needs_reader)[1], "it is idle")
+        sent.clear()
+        client.acquire("x").release()
+        state._poll_interval_s, watch._next_poll_at = POLL_INTERVAL_MAX_S, 0
+        assert [watch.next(SOON_S).kind for _ in range(2)] == ["granted", "released"]
+        watch.next(0)
+        until(lambda: encode_topic(client.namespace, ("x",)) in sent, "it has subscribed again")
+
+
+def test_the_feed_leaves_no_thread_behind_in_threading(client, monkeypatch):
+    threads, serve = [], feed.Feed._serve
+    monkeypatch.setattr(feed.Feed, "_serve", lambda self: (threads.append(threading.current_thread()), serve(self)))
+    with client.watch("x") as watch:
+        hear(client, watch, "x")
+    threads[0].join(SOON_S)
+    assert threads[0] not in threading.enumerate()
+
+
+def test_hints_do_not_pile_up_in_a_stopped_loop(node, client):
+    other = lessor.aio.connect(node.endpoints, client.namespace)
+    watch = other.watch("x")
+
+    async def block():
+        async with other, watch:
+            reader = asyncio.create_task(watch.next(10 * SOON_S))
+            while watch._wake_reader is None:  # noqa: ASYNC110 - there is no such event
+                await asyncio.sleep(0)
+            loop, state = asyncio.get_running_loop(), watch._state
+            with patch.object(loop, "call_soon_threadsafe", wraps=loop.call_soon_threadsafe) as schedule:
+                until(lambda: (client.acquire("x").release(), state._unread_hints > 20)[1], "many hints")
+            assert (await reader).kind == "granted"
+            return [call for call in schedule.call_args_list if call.args[0].__name__ == "set_result"]
+
+    assert len(asyncio.run(block())) <= 1
+
+
+def test_events_are_not_decoded_for_a_watch_that_nobody_reads(client, monkeypatch):
+    monkeypatch.setattr("lessor.client.sansio.watch.UNREAD_HINTS_MAX", 2)
+    monkeypatch.setattr(feed, "decode_event", decode := Mock(wraps=feed.decode_event))
+    with client.watch("x") as unread, client.watch("last") as last:
+        until(lambda: (client.acquire("x").release(), unread._state._hinted_revision)[1], "a hint")
+        for _ in range(10):
+            client.acquire("x").release()
+        hear(client, last, "last")
+        assert len([call for call in decode.call_args_list if call.args[0][0].endswith(b"\0x\0")]) <= 2
+        expected = client.events("x", since=0).events
+        assert tuple(unread.next(SOON_S) for _ in expected) == expected
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["before the request", "during the request"])
+def test_an_event_that_was_not_decoded_is_read_even_if_a_page_ends_before_it(is_late):
+    state, event = WatchState("n", "x", 0, below=False), make_event(1, "n", "x")
+    state.handle_page(Events((), 0, 0))
+    state.hint([event])
+    steps = [state.hint_blindly, lambda: state.begin_request(NO_HISTORY)]
+    for step in reversed(steps) if is_late else steps:
+        step()
+    state.handle_page(Events((event,), 1, 0))
+    assert state.is_poll_due
+    state.begin_request(NO_HISTORY)
+    state.handle_page(Events((), 2, 0))
+    assert not state.is_poll_due
 
 
 def test_a_watch_gets_hints_in_a_later_event_loop(node, client):
