@@ -11,9 +11,9 @@ from lessor.client.sansio.records import LeaseRecord
 from lessor.client.shared.connection import CLOSE_TIMEOUT_MS
 from lessor.client.states import LeaseState
 from lessor.core import limits
-from lessor.core.wire.commands import CreateSemaphore, Describe, OpenSession, Release
+from lessor.core.wire.commands import CreateSemaphore, Describe, OpenSession, PathIsFree, Release, Transact
 from lessor.core.wire.requests import Busy, Response
-from lessor.core.wire.results import ClaimStatus, Failed, Released, SessionClosed
+from lessor.core.wire.results import ClaimStatus, Failed, Released, SessionClosed, Transacted
 
 from ...support.fake_service import DeliveryPolicy, FakeClient, Hop, Outcome, World
 
@@ -356,6 +356,18 @@ def test_a_try_blocked_by_its_own_lost_grant_is_indefinite_not_denied(ttl_ms: in
         assert outcome.value.indefinite
     else:
         assert client.holds(outcome.lease), "a grant without a ttl has ended with its session"
+
+
+def test_a_transaction_without_steps_is_repeated_in_the_next_session() -> None:
+    world = World()
+    client = world.client(session_timeout_ms=SESSION_MS)
+    acquired(client, "warm")
+    world.delivery = cut_off(world, client)
+    outcome = client.call(Transact((PathIsFree("default", ("x",)),), ()))
+    world.run(3 * SESSION_MS)
+    world.heal()
+    world.finish(outcome)
+    assert isinstance(outcome.value, Transacted)
 
 
 def test_a_timeout_is_indefinite_when_a_push_was_lost_with_the_session() -> None:
