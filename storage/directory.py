@@ -45,7 +45,7 @@ from .key_value import KeyValueBackend
 from .lease_schema import SCHEMA as LEASE_SCHEMA
 from .lease_tables import LeaseTables
 from .postgresql_url import PostgresqlUrl
-from .sidecars import find_stranded_log, wal_path
+from .sidecars import wal_path
 from .sqlite import SqliteDatabase, SqliteStore
 from .store_files import COMMITS_FILE, describe_store_mismatch
 from .store_spec import CustomStore, StoreSpec, resolve_store
@@ -444,7 +444,7 @@ def check_for_unfinished_restore(directory: Path) -> None:
 
 
 def check_for_stale_logs(directory: Path) -> None:
-    """Raise `ForeignDatabase` if a database was replaced or moved, and its log was left behind.
+    """Raise `ForeignDatabase` if restored databases were copied over those of a node that left its logs behind.
 
     Call this before opening any database, because closing a file releases the process's POSIX locks on it.
     """
@@ -453,11 +453,6 @@ def check_for_stale_logs(directory: Path) -> None:
             raise ForeignDatabase(
                 f"{path} was restored from a backup, but {wal_path(path).name} was left behind by an earlier node; "
                 f"install the restored files with `lessor restore PART --data {directory}`"
-            )
-        if log := find_stranded_log(path):
-            raise ForeignDatabase(
-                f"{path} is a link, but its latest commits were left behind in {log}; move that file to "
-                f"{wal_path(path)}, or delete it if the node has run since the link was made"
             )
 
 

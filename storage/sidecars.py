@@ -3,7 +3,6 @@
 import os
 import shutil
 import sys
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -29,12 +28,3 @@ def copy_database(path: Path, directory: Path) -> None:
     for source, target in ((path, copy), (wal_path(path), wal_path(copy))):
         if source.exists():
             shutil.copyfile(source, target)
-
-
-def find_stranded_log(path: Path) -> Path | None:
-    """Return a log that has stayed beside a link when its database was moved. SQLite would ignore its commits."""
-    log = Path(f"{path}-wal")
-    with suppress(OSError):
-        if log.stat().st_size and log.resolve() != wal_path(path).resolve():
-            return log
-    return None

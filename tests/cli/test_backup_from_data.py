@@ -111,26 +111,14 @@ def crashed_node(tmp_path: Path) -> Path:
     return tmp_path / "crashed"
 
 
-def move_behind_links(directory: Path, target: Path, suffixes: tuple[str, ...]) -> None:
-    target.mkdir()
-    for name in ("journal.db", "leases.db"):
-        for suffix in suffixes:
-            (directory / f"{name}{suffix}").rename(target / f"fast-{name}{suffix}")
-        (directory / name).symlink_to(f"../{target.name}/fast-{name}")
-
-
 def test_the_log_of_a_linked_database_is_saved(save: Save, file: Path, crashed_node: Path, tmp_path: Path) -> None:
-    move_behind_links(crashed_node, tmp_path / "fast", ("", "-wal"))
+    (tmp_path / "fast").mkdir()
+    for name in ("journal.db", "leases.db"):
+        for suffix in ("", "-wal"):
+            (crashed_node / f"{name}{suffix}").rename(tmp_path / f"fast/moved-{name}{suffix}")
+        (crashed_node / name).symlink_to(f"../fast/moved-{name}")
     assert save(crashed_node).code == exit_codes.OK
     assert read_registers(file) == [b"precious"]
-
-
-def test_a_log_that_was_left_beside_a_link_is_refused(save: Save, crashed_node: Path, tmp_path: Path) -> None:
-    move_behind_links(crashed_node, tmp_path / "fast", ("",))
-    remedy = f"move that file to {tmp_path.resolve()}/fast/fast-journal.db-wal"
-    assert remedy in save(crashed_node).err
-    with pytest.raises(lessor.LessorError, match="left behind"), running_node(crashed_node):
-        pass
 
 
 @pytest.mark.slow
