@@ -189,8 +189,8 @@ def test_a_literal_path_that_links_to_a_missing_volume_is_not_passed_over(
     [
         pytest.param("endpoints = " + "[\n" * 20_000, "nested too deeply", id="lists"),
         pytest.param("endpoints" + ".a" * 1400 + " = 1", "nested too deeply", id="tables"),
-        pytest.param("a." * 30_000 + "a = 1", "line 1: longer than", id="key"),
-        pytest.param("\nttl = " + "9" * 5000, "line 2: longer than", id="number"),
+        pytest.param("a." * 30_000 + "a = 1", "line 1: a key or a value has over", id="key"),
+        pytest.param("\nttl = " + "9" * 5000, "line 2: a key or a value has over", id="number"),
         pytest.param("ttl = 0x" + "f" * 2990 + "\n" * 60_000 + "x = 1", "has no option", id="blank lines"),
         pytest.param("# padding\n" * 10_000, "larger than 64 KiB", id="file"),
     ],
@@ -203,3 +203,13 @@ def test_a_huge_or_deeply_nested_file_is_refused(run: Run, config: Path, text: s
 
 def test_an_endless_file_is_refused(run: Run) -> None:
     assert "larger than" in run("ls", "--config", "/dev/zero").err
+
+
+def test_the_home_of_an_unknown_user_is_a_missing_file(run: Run) -> None:
+    assert "cannot read the configuration file" in run("ls", "--config", "~no-such-user/lessor.toml").err
+
+
+def test_a_long_line_and_a_list_of_tables_are_read(config: Path) -> None:
+    origins = [f"https://locks-{number}.example.com" for number in range(200)]
+    config.write_text(f"[web]\norigin = {origins}\n[serve]\ncluster = [{{1 = 'h1:7411'}}, {{2 = 'h2:7411'}}]")
+    assert load_config(str(config), full_parser()).commands["serve"]["cluster"].text == "1=h1:7411,2=h2:7411"
