@@ -2,13 +2,17 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import asdict
 from typing import Any, Final
 
 from ....client.access import KeyRule, to_key_rule
+from ....core.bookkeeping import WEB_NAMESPACE
+from ....core.endpoints import split_url
+from ....core.errors import BadRequest
 from ....core.state.machine import StateMachine
+from ....core.text import quote_argument
 from ....core.wire.access import RULES_NAMESPACE
-from ...options import EndpointList
 from ...output import format_duration, pluralize, printable
 from ..keys import format_rights
 
@@ -26,9 +30,9 @@ def state_to_json(state: StateMachine, pause: float) -> dict[str, Any]:
     }
 
 
-def print_state(state: StateMachine, pause: float, members: Mapping[int, str] | None) -> None:
-    """`members` has the addresses of the new nodes, if they are known."""
-    _print_namespaces(_count_by_namespace(state), members)
+def print_state(state: StateMachine, pause: float, address: str) -> None:
+    """`address` is where clients will find the restored service, without a namespace."""
+    _print_namespaces(_count_by_namespace(state), address)
     _print_keys(_list_keys(state))
     delay = f"no leases are granted for {format_duration(pause)} after startup; " if pause else ""
     print(f"{delay}tokens start above {state.header.last_token}")
@@ -45,23 +49,30 @@ def _count_by_namespace(state: StateMachine) -> dict[str, dict[str, int]]:
     for kind in ("marks", "semaphores", "registers", "pins"):
         for record in state.tables[kind].records():
             counts[record.namespace][kind] += 1
-    counts.pop(RULES_NAMESPACE, None)
+    for name in (RULES_NAMESPACE, WEB_NAMESPACE):  # no client should use these
+        counts.pop(name, None)
     return {name: dict(counts[name]) for name in sorted(counts, key=lambda name: (-counts[name].total(), name))}
 
 
-def _print_namespaces(namespaces: Mapping[str, Mapping[str, int]], members: Mapping[int, str] | None) -> None:
+def _print_namespaces(namespaces: Mapping[str, Mapping[str, int]], address: str) -> None:
     """A client whose URL names another namespace would not see these marks, and would repeat finished work."""
     if not namespaces:
         print("restored: no marks, semaphores, registers or pins")
         return
-    print(f"restored {pluralize(len(namespaces), 'namespace')}; a client sees only the one that its URL names:")
-    nodes = EndpointList(members.values() if members else ["HOST:PORT"])
+    print(f"restored {pluralize(len(namespaces), 'namespace')}; a client sees only the one that it names:")
     for name in list(namespaces)[:NAMESPACES_SHOWN]:
-        nodes.namespace = name
         contents = ", ".join(pluralize(count, kind[:-1]) for kind, count in namespaces[name].items())
-        print(f"  {printable(name)} ({contents or 'only its settings'}): {printable(str(nodes.to_argument()))}")
+        print(f"  {printable(name)} ({contents or 'only its settings'}): {printable(_format_url(address, name))}")
     if (rest := len(namespaces) - NAMESPACES_SHOWN) > 0:
         print(f"  and {rest} more")
+
+
+def _format_url(address: str, namespace: str) -> str:
+    url = f"{address}/{namespace}"
+    with suppress(BadRequest):
+        if split_url(url)[1] == namespace:
+            return url
+    return f"{address}, with LESSOR_NAMESPACE={quote_argument(namespace)}"
 
 
 def _list_keys(state: StateMachine) -> list[KeyRule]:
