@@ -127,3 +127,13 @@ def test_a_burst_checks_the_rights_once(service: str, sent: list[Any]) -> None:
 
     asyncio.run(read_keys())
     assert [getattr(one, "path", ()) for one in sent].count((RECORD_PREFIX,)) == 1
+
+
+def test_leases_with_much_data_take_more_of_the_cache(web: WebClient, sent: list[Any], monkeypatch) -> None:
+    monkeypatch.setattr(limits, "WEB_CACHED_LEASES_MAX", 30)
+    bodies = [{"name": name, "ttl": 600, "data": "x" * 60_000} for name in ("older", "newer")]
+    older, newer = (call_api(web, "POST", "/api/leases", body, 201)["token"] for body in bodies)
+    for token in (newer, older):
+        call_api(web, "POST", f"/api/leases/{token}/renew")
+        call_api(web, "DELETE", f"/api/leases/{token}")
+    assert {request.token for request in sent if isinstance(request, commands.Validate)} == {older}

@@ -27,8 +27,6 @@ KEEPALIVE_INTERVAL_S: Final = 15
 HEADERS: Final = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no"}
 """Disable compression and buffering in proxies such as nginx, since both delay events."""
 
-TRANSIENT_STATUSES: Final = (503, 504)
-
 
 class EventStreams:
     """Tracks the open event streams."""
@@ -46,7 +44,7 @@ class EventStreams:
         try:
             return await self._open(request)
         except LessorError as error:
-            if not request.headers.get("last-event-id") or classify(error).status not in TRANSIENT_STATUSES:
+            if not _should_reconnect(request, error):
                 raise
             revision = _parse_since(request) or 0
             text = f"id: {revision}\n{_format_error(error, revision)}"  # an event without an ID may clear the last one
@@ -136,6 +134,13 @@ async def _read_event(watch: Watch, listing: Listing | None) -> WatchEvent | Non
             return event
         if time.monotonic() >= deadline:
             return None
+
+
+def _should_reconnect(request: Request, error: LessorError) -> bool:
+    """A 503 comes at once, so it stays a status unless the caller is an `EventSource`, which pauses between tries."""
+    is_event_source = "text/event-stream" in request.headers.get("accept", "")
+    statuses = (503, 504) if is_event_source else (504,)
+    return bool(request.headers.get("last-event-id")) and classify(error).status in statuses
 
 
 def _parse_since(request: Request) -> int | None:

@@ -36,7 +36,7 @@ from ..clients import ClientPool
 from ..errors import KeyReused, StillWaiting
 from .key_events import KeyEvents
 from .key_queues import KeyQueues
-from .key_records import KeyRecords, KeyState
+from .key_records import KeyRecords, KeyState, retrieve_error
 from .requests import AcquireParams
 
 POLL_INTERVAL_S: Final = 1.0
@@ -380,8 +380,7 @@ class IdempotentAcquires:
         attempt = self._attempts[name] = _Attempt(self._clients, self._records, self._events, self._queues, key, params)
 
         def forget(task: "asyncio.Task[Lease | int | None]") -> None:
-            if not task.cancelled():
-                task.exception()  # there may be no request to report it to
+            retrieve_error(task)
             if self._attempts.get(name) is attempt:
                 del self._attempts[name]
 

@@ -174,9 +174,7 @@ class KeyRecords:
             return
         if self.rights_check is None or self.rights_check.done():  # a burst of requests shares one
             self.rights_check = asyncio.create_task(self._probe_rights())
-            self.rights_check.add_done_callback(
-                lambda task: task.cancelled() or task.exception()
-            )  # it may be unawaited
+            self.rights_check.add_done_callback(retrieve_error)
         try:
             await asyncio.shield(self.rights_check)
         except errors.LessorError as error:
@@ -203,6 +201,12 @@ class KeyRecords:
             if self._counts[namespace] <= limits.WEB_IDEMPOTENCY_KEYS_KEPT:
                 break  # a higher count could refuse a request, so it must stay current
         del self.sweeps[namespace], self._counts[namespace]
+
+
+def retrieve_error(task: "asyncio.Task[object]") -> None:
+    """Keep asyncio from logging the error of a task for which no request may be waiting."""
+    if not task.cancelled():
+        task.exception()
 
 
 @asynccontextmanager

@@ -169,7 +169,7 @@ def get_fencing_token(request: Request) -> int:
 
 def get_path_number(request: Request, name: str) -> int:
     """Return a number from the URL's path, which the route declares as `{name:digits}`."""
-    text: str = request.path_params[name]
+    text: str = request.path_params[name].lstrip("0") or "0"
     if len(text) > DIGITS_MAX:
         raise BadRequest(f"the {name} in the URL must have at most {DIGITS_MAX} digits, got {len(text)}")
     return int(text)

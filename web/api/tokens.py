@@ -37,6 +37,7 @@ class LeasesByToken:
     def __init__(self, clients: ClientPool) -> None:
         self._clients = clients
         self._remembered: dict[int, tuple[Json, int]] = {}  # with the time; never evidence that a lease is held
+        self._weight = 0
         self._history_scan = asyncio.Lock()  # scans are expensive, and anyone can make up tokens
 
     @asynccontextmanager
@@ -120,11 +121,16 @@ class LeasesByToken:
         return self._clients.borrow(self._clients.find_session() or self._clients.namespace)
 
     def _remember(self, description: Json) -> Json:
-        self._remembered.pop(description["token"], None)
+        self._forget(description["token"])
         self._remembered[description["token"]] = description, now_ms()
-        if len(self._remembered) > limits.WEB_CACHED_LEASES_MAX:
-            del self._remembered[next(iter(self._remembered))]
+        self._weight += _weigh(description)
+        while self._weight > limits.WEB_CACHED_LEASES_MAX and len(self._remembered) > 1:
+            self._forget(next(iter(self._remembered)))
         return description
+
+    def _forget(self, token: int) -> None:
+        if known := self._remembered.pop(token, None):
+            self._weight -= _weigh(known[0])
 
     def _recall(self, token: int) -> Json:
         """Return a lease's last known description, if any, with its current age. It will be forgotten last."""
@@ -132,6 +138,11 @@ class LeasesByToken:
             return {}
         description, known_ms = self._remembered[token] = self._remembered.pop(token)
         return description | {"held_for": round(description["held_for"] + (now_ms() - known_ms) / 1000, 3)}
+
+
+def _weigh(description: Json) -> int:
+    """Return how many ordinary leases a description counts as. Only its data can be large."""
+    return 1 + len(description["data_base64"] or "") // 4096
 
 
 def _split_deadline(deadline_ms: float, received_ms: int) -> Json:
