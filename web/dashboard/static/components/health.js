@@ -6,7 +6,7 @@ import { table } from "./table.js";
 import { levelBadge, message } from "./values.js";
 
 /** The health has its own interval, because it must not wait for requests that an outage holds up. */
-const INTERVAL_MS = 2000;
+const INTERVAL_MS = 1000;
 
 const isKeyRefused = ({ nodes, healthy }) => !healthy && nodes.some((node) => node.key_refused);
 const isUnreachable = ({ nodes, healthy }) => !healthy && nodes.every((node) => node.error);

@@ -2,8 +2,11 @@
 
 const TIMEOUT_MS = 30_000;
 
-/** Accept the server's cached responses, which spares the nodes, but never let the browser reuse its own. */
-const GET_OPTIONS = { headers: { "Cache-Control": "max-stale" }, cache: "no-store" };
+/**
+ * Accept the server's cached responses, which spares the nodes, but never let the browser reuse its own.
+ * A read must not wait out an outage, because it would take up one of the browser's six connections meanwhile.
+ */
+const GET_OPTIONS = { headers: { "Cache-Control": "max-stale", "Lessor-Fail-Fast": "1" }, cache: "no-store" };
 
 let handleUnauthorized = () => {};
 
@@ -20,12 +23,12 @@ export function onUnauthorized(callback) {
 }
 
 /** Return the parsed response, or throw an ApiError. Uses POST if there is a body. */
-export async function request(url, { body, signal } = {}) {
+export async function request(url, { body, signal, priority = body ? "high" : "low" } = {}) {
   const options = body ? { method: "POST", body: JSON.stringify(body) } : GET_OPTIONS;
   const signals = [AbortSignal.timeout(TIMEOUT_MS), signal].filter(Boolean);
   let response;
   try {
-    response = await fetch(url, { ...options, signal: AbortSignal.any(signals) });
+    response = await fetch(url, { ...options, priority, signal: AbortSignal.any(signals) });
   } catch {
     throw new ApiError("cannot reach lessor web", 0);
   }

@@ -85,8 +85,9 @@ class Poller {
     this.#controller.abort();
     const { signal } = (this.#controller = new AbortController());
     const path = this.#path;
+    const priority = this.#needsLeader ? "low" : "high"; // the health gets the next free connection
     this.#isBusy = true;
-    const response = await request(`api/${path}`, { signal }).then(
+    const response = await request(`api/${path}`, { signal, priority }).then(
       (data) => ({ data }),
       (error) => ({ error }),
     );
