@@ -63,3 +63,56 @@ def test_hanging_reads_cannot_hide_an_outage(page: Page, monkeypatch: pytest.Mon
         cluster.restart(1)
         page.wait_for("#live", "Live")
         page.open("about:blank")
+
+
+@contextmanager
+def web_process(endpoints: str) -> Iterator[tuple[WebClient, "subprocess.Popen[bytes]"]]:
+    web = WebClient(free_port())
+    script = (
+        "import sys, uvicorn, lessor.web; app = lessor.web.make_app(sys.argv[1], access_token=None); "
+        f"uvicorn.run(app, host={HOST!r}, port={web.port}, log_config=None)"
+    )
+
+    def is_ready() -> bool:
+        with suppress(OSError):
+            return web.request("GET", "/")[0] == 200
+        return False
+
+    with subprocess.Popen([sys.executable, "-c", script, endpoints]) as process:
+        try:
+            until(is_ready, "the web server has started")
+            yield web, process
+        finally:
+            process.kill()
+
+
+def test_data_is_marked_as_stale_while_the_server_hangs(page: Page, service: str) -> None:
+    with lessor.connect(service, holder="former") as client, web_process(service) as (web, process):
+        lease = client.acquire("frozen", ttl=600)
+        with page.preload("AbortSignal.timeout = () => new AbortController().signal"):  # so that no request fails
+            page.open(f"http://{web.address}/lock?path=frozen")
+            page.wait_for("#history", "granted")
+        page.wait_for("#holders", "former")
+        process.send_signal(signal.SIGSTOP)
+        client.break_lease(lease.token, "unseen")
+        page.wait_for("#outage", "lessor web is not responding", "last updated at")
+        for card in ("availability", "holders", "waiters", "timeline", "grants"):
+            page.wait_for(f"#{card}", "Not updated since")
+        page.wait_for("#history", "Not receiving events")
+        assert (page.text("#live"), page.text("#status")) == ("Offline", "no response")
+        process.send_signal(signal.SIGCONT)
+        page.wait_for("#holders", "No holders.")
+        page.wait_until("!document.querySelector('#outage, .stale-note')")
+        page.open("about:blank")
+
+
+def test_a_card_whose_own_request_hangs_is_marked_as_stale(page: Page, service: str) -> None:
+    with run_app(service) as web:
+        page.open(f"http://{web.address}/")
+        page.wait_for("#totals", "held")
+        page.evaluate("""{
+            const original = fetch;
+            window.fetch = (url, options) => url.includes("overview") ? new Promise(() => {}) : original(url, options);
+        }""")
+        page.wait_until("document.querySelector('#totals .stale-note') && !document.querySelector('#outage')")
+        page.open("about:blank")

@@ -15,9 +15,10 @@ export function pollCluster() {
   return poll("nodes", { intervalMs: INTERVAL_MS, needsLeader: false });
 }
 
-export function statusBadge({ data, error }) {
+export function statusBadge({ data, error, isStale, isUnanswered }) {
   if (error) return levelBadge("fault", error.status === 401 ? "not logged in" : "disconnected");
-  if (!data) return html`<span class="muted">connecting…</span>`;
+  if (isUnanswered) return levelBadge("fault", "no response");
+  if (!data || isStale) return html`<span class="muted">connecting…</span>`;
   if (isKeyRefused(data)) return levelBadge("fault", "key refused");
   if (isUnreachable(data)) return levelBadge("fault", "cluster unreachable");
   if (!data.healthy) return levelBadge("fault", data.leader ? "no majority" : "no leader");
@@ -33,12 +34,12 @@ export function statusBadge({ data, error }) {
 }
 
 /** Explain why the rest of the page is out of date or incomplete. */
-export function connectionAlert({ data, error, updatedAt }) {
+export function connectionAlert({ data, error, isUnanswered, updatedAt }) {
   const alert = (title, text) => html`<p id="outage" role="alert"><b>${title}</b> ${text}</p>`;
   if (error?.status === 401) return alert("You are not logged in.", "Reload the page to log in.");
-  if (error) {
+  if (error || isUnanswered) {
     const age = updatedAt ? `This page was last updated at ${formatTime(updatedAt)}. ` : "";
-    return alert(`Disconnected: ${error.message}.`, `${age}Retrying…`);
+    return alert(`Disconnected: ${error?.message ?? "lessor web is not responding"}.`, `${age}Retrying…`);
   }
   if (!data || data.healthy) {
     const refusal = findMissingRight();

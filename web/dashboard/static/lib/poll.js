@@ -7,9 +7,12 @@ const ROUND_INTERVAL_MS = 1500;
 const ROUND_WAIT_MS = 1000;
 /** The pause between requests while the URL keeps changing, as it does when the user types or drags. */
 const THROTTLE_MS = 200;
+/** How late a refresh may be before its data counts as stale. */
+const GRACE_MS = 3000;
+const STALE_CHECK_INTERVAL_MS = 250;
 
 const pollers = new Set();
-let isClusterDown = false;
+let outage = { isServerDown: false, isClusterDown: false };
 
 /**
  * Poll `api/${path}`, and return an object with the latest `data` and `error`. Both are null at first.
@@ -33,9 +36,14 @@ export function findMissingRight() {
   return [...pollers].find(({ error, isOptional }) => !isOptional && error?.status === 403)?.error;
 }
 
-/** Requests take many seconds to time out during an outage, so mark their data as stale without waiting for that. */
-export function setClusterDown(isDown) {
-  isClusterDown = isDown;
+/** Mark all data as stale by the poller of the cluster's `health`, without waiting for each request to fail. */
+export function noteHealth(health) {
+  const isServerDown = health.error !== null || health.isUnanswered;
+  outage = { isServerDown, isClusterDown: isServerDown || health.data?.healthy === false };
+}
+
+export function isClusterDown() {
+  return outage.isClusterDown;
 }
 
 class Poller {
@@ -47,6 +55,7 @@ class Poller {
   #path = null;
   #dataPath = null;
   #isBusy = false;
+  #askedAt = null;
   #timer = null;
   #controller = new AbortController();
 
@@ -58,7 +67,17 @@ class Poller {
   }
 
   get isStale() {
-    return this.error !== null || (this.#needsLeader && isClusterDown);
+    return this.error !== null || this.#isOld || (this.#needsLeader ? outage.isClusterDown : outage.isServerDown);
+  }
+
+  /** Data also gets old while the tab is hidden or the computer sleeps, when no request is overdue. */
+  get #isOld() {
+    const intervalMs = this.#intervalMs ?? ROUND_INTERVAL_MS + ROUND_WAIT_MS;
+    return this.updatedAt !== null && Date.now() - this.updatedAt > intervalMs + GRACE_MS;
+  }
+
+  get isUnanswered() {
+    return this.#askedAt !== null && Date.now() - this.#askedAt > GRACE_MS;
   }
 
   get isDueInRound() {
@@ -87,6 +106,7 @@ class Poller {
     const path = this.#path;
     const priority = this.#needsLeader ? "low" : "high"; // the health gets the next free connection
     this.#isBusy = true;
+    this.#askedAt ??= Date.now();
     const response = await request(`api/${path}`, { signal, priority }).then(
       (data) => ({ data }),
       (error) => ({ error }),
@@ -101,6 +121,7 @@ class Poller {
 
   #store(path, { data, error = null }) {
     this.error = error;
+    this.#askedAt = null;
     if (!error) {
       [this.data, this.#dataPath, this.updatedAt] = [data, path, Date.now()];
       return;
@@ -132,5 +153,18 @@ async function refreshInRounds() {
   }
 }
 
+/** Redraw only if something has turned stale, because a page with a large timeline takes a while to draw. */
+function redrawWhenStale() {
+  let previous = "";
+  const check = () => {
+    const current = [...pollers].map((poller) => [poller.isStale, poller.isUnanswered]).join();
+    if (current !== previous) redraw();
+    previous = current;
+  };
+  setInterval(check, STALE_CHECK_INTERVAL_MS);
+  document.addEventListener("visibilitychange", check);
+}
+
 document.addEventListener("visibilitychange", refreshAll);
+redrawWhenStale();
 refreshInRounds();

@@ -31,7 +31,7 @@ const COLUMNS = [
 
 export function clusterPage() {
   const doctor = poll("doctor", { intervalMs: DOCTOR_INTERVAL_MS, needsLeader: false });
-  const tally = doctor.data
+  const tally = doctor.data && !doctor.isStale
     ? `${formatCount(doctor.data.faults, "fault")}, ${formatCount(doctor.data.warnings, "warning")}`
     : "";
   const nodesTable = ({ nodes }) =>

@@ -19,7 +19,7 @@ import {
   formatTime,
 } from "../lib/format.js";
 import { pathsEqual, pathsOverlap } from "../lib/paths.js";
-import { poll, refreshAll } from "../lib/poll.js";
+import { isClusterDown, poll, refreshAll } from "../lib/poll.js";
 import { getAllParams, getParam, urlWith } from "../lib/router.js";
 import { lockKey, pageUrl } from "../lib/urls.js";
 import { html, nothing, redraw, retain } from "../lib/view.js";
@@ -221,8 +221,10 @@ function eventsTable({ events, hasGaps, isLoading, isInterrupted }) {
   const none = hasGaps ? "No events in the retained history." : "No events yet.";
   const empty = isLoading ? "Loading…" : none;
   const content = table({ columns, rows: events, key: (event) => event.revision, empty });
+  const isStale = isInterrupted || isClusterDown(); // a stream whose server hangs reports no error
+  const list = html`<div class="scrolls ${isStale ? "stale" : ""}" tabindex="0">${content}</div>`;
   return html`
-    ${isInterrupted ? html`<p class="stale-note">Not receiving events. Retrying…</p>` : nothing}
-    ${isInterrupted && !events.length ? nothing : html`<div class="scrolls" tabindex="0">${content}</div>`}
+    ${isStale ? html`<p class="stale-note">Not receiving events. Retrying…</p>` : nothing}
+    ${isStale && !events.length ? nothing : list}
   `;
 }
