@@ -9,6 +9,7 @@ from ..client.ops.work import (
     describe_failures,
     describe_owner,
     describe_run,
+    describe_unowned,
     find_register,
     get_capacity,
     serialize_work,
@@ -65,6 +66,8 @@ def list_fields(work: Work, options: argparse.Namespace) -> Iterator[tuple[str, 
     if isinstance(work, JobStatus):
         yield from _list_runs(work)
     elif isinstance(work, SpreadStatus) and work.owners:
+        if work.unowned:
+            yield "no owner", describe_unowned(work)
         rows = [_build_owner_row(owner, work.clock_ms) for owner in work.owners]
         yield "replicas", f"{len(work.replicas)}\n{format_table(OWNER_HEADER, rows, OWNER_HEADER[2:4], indent='  ')}"
     if (register := find_register(work)) is not None:

@@ -170,6 +170,13 @@ def describe_failures(report: Failures, clock_ms: int) -> str:
     return f"for up to {_format_age(clock_ms, report.since_ms)}: {what} in {where}"
 
 
+def describe_unowned(spread: SpreadStatus) -> str:
+    """Name the first few shards without an owner, and count the rest."""
+    names = ", ".join([format_name(path)[:TEXT_MAX] for path in spread.unowned])
+    rest = spread.shards - spread.owned - len(spread.unowned)
+    return f"{names} and {rest} more" if rest else names
+
+
 def describe_owner(owner: Owner) -> str:
     if not owner.is_responsive:
         return "unresponsive"
@@ -258,6 +265,7 @@ def _serialize_spread(spread: SpreadStatus) -> dict[str, Any]:
     return {
         "shards": spread.shards,
         "owned": spread.owned,
+        "unowned": list(map(list, spread.unowned)),
         "failing": spread.failing,
         "cause": spread.cause and spread.cause.value,
         "replicas": list(map(serialize, spread.owners)),

@@ -158,10 +158,14 @@ def test_a_narrow_terminal_does_not_cut_the_details(client, ask, monkeypatch):
 def test_a_spread_is_explained_until_the_printed_command_retires_it(client, ask, run, states):
     with spreading(client, capacity=3):
         until(lambda: " ready " in ask("show", "feeds").out, "the replica has settled")
+        until(lambda: "no owner:" in ask("show", "feeds").out, "the replica has named the shard")
         shown = ask("show", "feeds")
-        assert shown.out.splitlines()[:5] == [
+        ((unowned,),) = ask("show", "feeds", "--json").json["work"][0]["spread"]["unowned"]
+        assert not client.describe(("feeds", "shards", unowned))
+        assert shown.out.splitlines()[:6] == [
             "spread:      unowned: 3 of 4 shards owned; 1 replica has capacity for 3",
             "what to do:  add replicas, or raise their `capacity`",
+            f"no owner:    {unowned!r}",
             "replicas:    1",
             "  HOLDER  STATE  SHARDS  CAPACITY  FAILING",
             "  tester  ready       3         3  0",

@@ -56,9 +56,11 @@ def _timing(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @contextmanager
-def replica(client: lessor.Client, name: str, names: list[str], handler: Callable[[Any], None]) -> Iterator[None]:
+def replica(
+    client: lessor.Client, name: str, names: list[str], handler: Callable[[Any], None], **options: Any
+) -> Iterator[None]:
     done = threading.Event()
-    options = {"settle": 0, "ttl": 600, "until": done}
+    options |= {"settle": 0, "ttl": 600, "until": done}
     thread = threading.Thread(target=client.spread, args=(name, names, handler), kwargs=options)
     thread.start()
     try:
@@ -223,3 +225,22 @@ def test_the_largest_reading_stays_usable(page: Page, web: WebClient) -> None:
     with stub_api(page, "work", make_reading(spread)):
         page.open(f"http://{web.address}/lock?path=feeds")
         page.wait_for("#work-spread tbody tr", "worker-399", "unresponsive")
+
+
+def test_shards_without_an_owner_are_named_and_explained(page: Page, web: WebClient, service: str) -> None:
+    running: set[str] = set()
+
+    def handle(shard: Any) -> None:
+        running.add(shard.name)
+        shard.sleep(600)
+
+    with lessor.connect(service) as client, replica(client, "feeds", list("abcdef"), handle, capacity=4):
+        until(lambda: len(running) == 4, "the replica is full")
+        page.open(f"http://{web.address}/lock?path=feeds")
+        page.wait_for("#work-spread", "4 of 6 shards owned", "Without an owner:")
+        until(lambda: page.texts("#unowned a") == sorted(set("abcdef") - running), "the other two are named")
+        page.click("#unowned a")
+        text = page.wait_for("#availability", "This shard has no owner.", "The spread feeds", "add replicas")
+        assert "spelling" not in text
+        navigate(page, "lock?path=feeds&path=shards&path=typo")
+        page.wait_for("#availability", "Check its spelling")

@@ -233,6 +233,7 @@ _BY_OBJECT: Final = {
     "Work.spread": {
         "shards": "The number of shards.",
         "owned": "How many of them a responsive replica holds.",
+        "unowned": "Up to five of the others, each as its path within the spread.",
         "failing": "How many of their handlers keep failing.",
         "cause": "Why shards are unowned: `capacity`, `unresponsive`, `stuck` or `unlisted`.",
         "replicas": "The replicas, and any other holders of shards.",

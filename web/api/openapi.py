@@ -265,6 +265,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
             _object(
                 shards=INTEGER,
                 owned=INTEGER,
+                unowned=_array(_array(STRING)),
                 failing=INTEGER,
                 cause=_nullable(STRING),
                 replicas=_array(_ref("Replica")),

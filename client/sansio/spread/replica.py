@@ -20,6 +20,7 @@ from .host import Failure, Host, Item, Run, Terms
 from .planner import Planner
 from .problems import Problem, Problems
 from .progress import ProgressWatch
+from .report_size import add_unplanned
 from .shards import Shards
 
 HAND_OVER_MS: Final = 5_000
@@ -112,11 +113,8 @@ class Replica:
         else:
             phase = Phase.NEW if self._ready_at_ms is None or now_ms < self._ready_at_ms else Phase.READY
         digest, _ = self._planner.own_list
-        self._membership.set_data(
-            MemberData(
-                terms.replica, phase, terms.capacity, digest, len(self._list_parts), self._failing.report
-            ).encode()
-        )
+        member = MemberData(terms.replica, phase, terms.capacity, digest, len(self._list_parts), self._failing.report)
+        self._membership.set_data(add_unplanned(member, self._shards.unplanned, terms.paths).encode())
 
     def _on_membership_change(self, lease: LeaseRecord) -> None:
         now_ms, settle_ms, is_first = self._protocol.now_ms, self._terms.settle_ms, self._member_lease is None

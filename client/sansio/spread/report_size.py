@@ -1,5 +1,6 @@
-"""Shortens the names in a report of failures, because the planner reads the data of all members in one response."""
+"""Shortens what a replica reports, because the planner reads the data of all members in one response."""
 
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
@@ -14,15 +15,28 @@ ELLIPSIS_BYTES: Final = len(ELLIPSIS.encode())
 
 def shorten(report: Failures, paths: Paths) -> Failures:
     """Cut the longer of the two names first. If there is no room at all, only an ellipsis is left of each."""
-    # A page counts each member's path as well as its data, so a spread with a very long name has less room.
-    path_bytes = sum(len(segment.encode()) for segment in paths.members)
-    room = min(MEMBER_BYTES_MAX, limits.PAGE_BYTES // REPLICAS_MAX - path_bytes)
+    room = _get_room(paths)
     largest = MemberData(bytes(ID_BYTES), Phase.READY, SHARDS_MAX, digest_list(()), 1)
     short, size = report, max(room, ELLIPSIS_BYTES)
     while size >= ELLIPSIS_BYTES and len(replace(largest, failures=short).encode()) > room:
         short = replace(report, error=_cut_text(report.error, size), shard=_cut_path(report.shard, size))
         size -= 1
     return short
+
+
+def add_unplanned(member: MemberData, shards: Iterable[tuple[str, ...]], paths: Paths) -> MemberData:
+    """Add those of the shards that fit. A reader identifies a shard by its hash, so no name is cut."""
+    for shard in shards:
+        larger = replace(member, unplanned=(*member.unplanned, shard))
+        if len(larger.encode()) <= _get_room(paths):
+            member = larger
+    return member
+
+
+def _get_room(paths: Paths) -> int:
+    """A page counts each member's path as well as its data, so a spread with a very long name has less room."""
+    path_bytes = sum(len(segment.encode()) for segment in paths.members)
+    return min(MEMBER_BYTES_MAX, limits.PAGE_BYTES // REPLICAS_MAX - path_bytes)
 
 
 def _cut_text(text: str, size: int) -> str:

@@ -6,6 +6,7 @@ Invariants:
 - The shards with a claim or a lease never outnumber the capacity.
 """
 
+import heapq
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -24,7 +25,7 @@ from ..extensions.standing_claim import RELEASE_TIMEOUT_MS
 from ..protocol import Protocol
 from ..records import Acquire, AcquireResult, LeaseRecord
 from .failing import FailingHandlers
-from .formats import NO_PLAN, Key, Plan
+from .formats import NAMED_MAX, NO_PLAN, Key, Plan
 from .host import Failure, Host, Item, Run, Terms
 from .problems import REPEAT_MS, Problem, Problems
 
@@ -76,7 +77,11 @@ class _Slot:
 
 
 class Shards:
-    """Follows the plan. Events only mark a shard for review, and `_step` acts on it in the next tick."""
+    """Follows the plan. Events only mark a shard for review, and `_step` acts on it in the next tick.
+
+    Attributes:
+        unplanned: the paths of the first few listed shards that the plan gives to nobody, while this replica is full.
+    """
 
     def __init__(
         self,
@@ -88,6 +93,7 @@ class Shards:
         *,
         on_empty: Callable[[], None],
     ) -> None:
+        self.unplanned: list[tuple[str, ...]] = []
         self._protocol = protocol
         self._terms = terms
         self._host = host
@@ -155,6 +161,11 @@ class Shards:
         for key in self._share:
             if key not in self._slots and self._is_wanted(key):
                 self._slots[key] = _Slot(key, self._items[key])
+        # Every new shard is unplanned for a moment. If there is room, that is not worth a write by each replica.
+        listed = self._items.items() if len(self._share) >= self._terms.capacity else ()
+        self.unplanned = heapq.nsmallest(
+            NAMED_MAX, [item.path for key, item in listed if self._plan.find_owner(key) is None]
+        )
         self._review_all()
 
     def _review_all(self) -> None:

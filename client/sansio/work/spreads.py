@@ -9,7 +9,18 @@ from typing import Final
 from ....core.errors import Malformed
 from ....core.value import frozen
 from ....core.wire.results import ClaimInfo
-from ..spread.formats import Failures, Key, MemberData, Paths, Phase, Plan, ReplicaId, decode_member, make_key
+from ..spread.formats import (
+    NAMED_MAX,
+    Failures,
+    Key,
+    MemberData,
+    Paths,
+    Phase,
+    Plan,
+    ReplicaId,
+    decode_member,
+    make_key,
+)
 from .states import State
 
 PATIENCE_MS: Final = 15_000
@@ -75,7 +86,8 @@ class Owner:
 class SpreadStatus:
     """A spread at `clock_ms` on the lease clock. Of its `shards`, responsive replicas hold `owned`.
 
-    `is_listed` is false if it has replicas, but none has published its list.
+    `is_listed` is false if it has replicas, but none has published its list. `unowned` has the paths of the first few
+    shards without an owner, as far as they are known.
     """
 
     namespace: str
@@ -87,6 +99,7 @@ class SpreadStatus:
     owners: tuple[Owner, ...]
     clock_ms: int
     is_listed: bool
+    unowned: tuple[tuple[str, ...], ...] = ()
 
     @property
     def replicas(self) -> list[Owner]:
@@ -152,9 +165,18 @@ class SpreadJudge:
             state = State.FAILING
         else:
             state = State.MOVING if unowned or not digests.keys() <= facts.lists.keys() else State.OK
-        owned = len(listed) - len(unowned)
+        owned, named = len(listed) - len(unowned), _name_shards(facts, unowned)
         return SpreadStatus(
-            facts.namespace, facts.paths.root, state, cause, len(listed), owned, owners, facts.clock_ms, is_listed
+            facts.namespace,
+            facts.paths.root,
+            state,
+            cause,
+            len(listed),
+            owned,
+            owners,
+            facts.clock_ms,
+            is_listed,
+            named,
         )
 
     def _remember(self, facts: SpreadFacts, unowned: frozenset[Key]) -> bool:
@@ -166,6 +188,15 @@ class SpreadJudge:
             if (keys := lists.get(facts.plan.find_owner(key) or b"")) is None or key in keys:
                 self._unowned_since_ms[key] = min(earlier.get(key, facts.clock_ms), facts.clock_ms)
         return facts.clock_ms - min(self._unowned_since_ms.values(), default=facts.clock_ms) >= PATIENCE_MS
+
+
+def _name_shards(facts: SpreadFacts, keys: frozenset[Key]) -> tuple[tuple[str, ...], ...]:
+    """Return the first few paths that have these keys, out of those that are claimed or that a replica reports."""
+    if not keys or facts.claims is None:  # without the claims, every shard seems to lack an owner
+        return ()
+    depth = len(facts.paths.shard(()))
+    known = {info.path[depth:] for info in facts.claims}.union(*[member.data.unplanned for member in facts.members])
+    return tuple(sorted([path for path in known if make_key(path) in keys])[:NAMED_MAX])
 
 
 def _find_leases(facts: SpreadFacts) -> dict[Key, ClaimInfo]:

@@ -79,3 +79,10 @@ def test_the_largest_plan_and_list_fit():
     assert max(map(len, [formats.encode_plan(owners, keys), *parts])) <= limits.DATA_BYTES_MAX
     assert formats.decode_list(parts) == tuple(sorted(keys))
     assert formats.REPLICAS_MAX <= limits.LIST_PAGE_MAX
+
+
+def test_unplanned_shards_follow_the_report_where_earlier_releases_ignore_them():
+    member = MemberData(ONE, Phase.READY, 5, b"d", 1, Failures(), (("a",), ("b", "7")))
+    assert member.encode() == dumps([1, ONE, 1, 5, b"d", 1, [0, 0, "", []], [["a"], ["b", "7"]]])
+    assert formats.decode_member(member.encode()) == member
+    assert formats.decode_member(dumps([1, ONE, 1, 5, b"d", 1, [0, 0, "", []], [["a"], [7]]])).unplanned == ()

@@ -4,6 +4,7 @@ import { poll } from "../lib/poll.js";
 import { buildQuery, lockKey } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 import { MAX_LANES, MAX_SPAN_MS } from "../timeline/range.js";
+import { pollParentSpreads, shardVerdict } from "../work/shards.js";
 import { emptyState } from "./panel.js";
 import { describedLockLink } from "./values.js";
 
@@ -24,7 +25,10 @@ const isHeld = (lane) => lane.intervals.some(({ kind, end_ms }) => kind === "hol
  */
 export function unheldVerdict(lock, isKnown, mayBeWork) {
   const history = isKnown ? null : pollHistory(lock);
-  if (history && !history.data && !history.error) return emptyState("Loading…");
+  const spreads = pollParentSpreads(lock);
+  if ([history, ...spreads].some((each) => each && !each.data && !each.error)) return emptyState("Loading…");
+  const shard = shardVerdict(lock, spreads);
+  if (shard) return shard;
   const verdict =
     isKnown || history.data?.lanes.some(isUsed)
       ? html`<p class="verdict">The lock is free.</p>`

@@ -5,6 +5,7 @@ import { html, nothing } from "../lib/view.js";
 import { describeAge, getAge, readingWarnings } from "./reading.js";
 import { replicasTable } from "./replicas.js";
 import { describeDeadline, runsTable } from "./runs.js";
+import { unownedShards } from "./shards.js";
 import { KINDS, stateBadge } from "./state.js";
 
 /** Most names have no work, and then there is nothing to show unless the reading is in doubt. */
@@ -29,7 +30,7 @@ function verdict(work, age) {
       <p class="verdict">${stateBadge(work)} ${details}</p>
       ${remedy ? html`<p><b>What to do:</b> ${message(remedy)}</p>` : nothing}
       ${job ? html`${runsTable(job, age)}<p>${describeDeadline(job, age)}</p>` : nothing}
-      ${spread ? replicasTable(spread, age) : nothing}
+      ${spread ? [unownedShards(work), replicasTable(spread, age)] : nothing}
       ${retire ? html`<p class="retire">To retire it, ${firstStep}, then use: <code>${retire}</code></p>` : nothing}
     </div>
   `;
