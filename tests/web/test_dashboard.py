@@ -561,6 +561,23 @@ def test_sessions_semaphores_namespaces_and_the_cluster_have_pages(page: Page, v
     page.wait_for("#session", "This session has ended")
 
 
+@pytest.mark.deep
+@pytest.mark.parametrize("kind", ["leases", "semaphores"])
+def test_a_colon_in_a_search_is_part_of_the_name(page: Page, visit: Visit, connect: Connect, kind: str) -> None:
+    client = connect("clerk")
+    for name in ("invoice: 17", "order: 17", "invoice: 18"):
+        client.acquire(lessor.units(name, limit=2))
+    visit(f"{kind}?search=invoice:+17")
+    wait_for_column(page, ["invoice: 17"])
+    other = connect("clerk", "order")
+    for name in ("17th", "19th"):
+        other.acquire(lessor.units(name, limit=2))
+    visit(f"{kind}?search=order:+19")
+    wait_for_column(page, ["order: 19th"])
+    navigate(page, f"{kind}?search=order:+17")  # although there is such a namespace
+    wait_for_column(page, ["order: 17"])
+
+
 # All pages.
 
 

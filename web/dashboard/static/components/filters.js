@@ -1,7 +1,7 @@
 // Filter controls. Each edits the URL parameter `name`, and is returned as { name, control }.
 // A filter that does not pass its value to the API unchanged also has a `query` of API parameters.
 import { getParam, navigate, replaceParams, urlWith } from "../lib/router.js";
-import { nameSearchQuery, pollNamespaces } from "../lib/search.js";
+import { hasMatchIn, nameSearchQuery, pollNamespaces } from "../lib/search.js";
 import { html, repeat } from "../lib/view.js";
 
 export function textFilter(name, label) {
@@ -13,8 +13,9 @@ export function textFilter(name, label) {
   return { name, control };
 }
 
-export function nameFilter(label) {
-  return { ...textFilter("search", label), query: nameSearchQuery() };
+/** `kind` is the API's list that is searched. */
+export function nameFilter(kind, label) {
+  return { ...textFilter("search", label), query: nameSearchQuery(hasMatchIn(kind)) };
 }
 
 /** `options` are [value, text] pairs. `allText` describes the choice that does not filter. */

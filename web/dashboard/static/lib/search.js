@@ -1,6 +1,7 @@
 // Lets the user search for a name in any form in which it is printed: /users/42, 'users/42' or staging: report.
 import { poll } from "./poll.js";
 import { getParam } from "./router.js";
+import { buildQuery } from "./urls.js";
 
 const MAX_NAMESPACES = 500;
 const NAMESPACES_INTERVAL_MS = 15_000;
@@ -9,17 +10,35 @@ export function pollNamespaces() {
   return poll(`namespaces?limit=${MAX_NAMESPACES}`, { intervalMs: NAMESPACES_INTERVAL_MS, isOptional: true });
 }
 
-/** Split the page's search text into a `name` and the `namespace` before it, if there is one. */
+/**
+ * Return what the page's search text can mean: the `whole` of it is a name, or, if `split` is not null, it is a
+ * `namespace` followed by a `name`.
+ */
 export function parseSearch() {
-  const [, namespace, name] = getParam("search").trim().match(/^(?:([^'"]+?): +)?(.*)$/s);
-  return { namespace, name: name.replace(/^(['"])(.+)\1$/s, "$2") };
+  const text = getParam("search").trim();
+  const unquote = (name) => name.replace(/^(['"])(.+)\1$/s, "$2");
+  const [, namespace, name] = text.match(/^([^'"]+?): +(.*)$/s) ?? [];
+  const isAllowed = namespace && ["", namespace].includes(getParam("namespace"));
+  return { whole: unquote(text), split: isAllowed ? { namespace, name: unquote(name) } : null };
 }
 
-/** Return the API parameters for the page's search. The API matches paths without their leading slash. */
-export function nameSearchQuery() {
-  const { namespace, name } = parseSearch();
-  const search = name.replace(/^\/(?=.)/, "");
-  // If there is no such namespace, the prefix may be part of the name, so it must not narrow the search.
-  const isNamespace = pollNamespaces().data?.namespaces.some((row) => row.name === namespace);
-  return isNamespace ? { namespace, search } : { search };
+/**
+ * Return the API parameters for the page's search. A name may contain a colon, so the text before one selects a
+ * namespace only if there is such a namespace, and `hasMatch` is false for the whole text.
+ */
+export function nameSearchQuery(hasMatch) {
+  const { whole, split } = parseSearch();
+  const toSearch = (name) => name.replace(/^\/(?=.)/, ""); // the API matches paths without their leading slash
+  const isNamespace = pollNamespaces().data?.namespaces.some((row) => row.name === split?.namespace);
+  return isNamespace && !hasMatch(toSearch(whole))
+    ? { namespace: split.namespace, search: toSearch(split.name) }
+    : { search: toSearch(whole) };
+}
+
+/** Return the `hasMatch` of one of the API's lists. It is true until the API has said otherwise. */
+export function hasMatchIn(kind) {
+  return (search) => {
+    const query = buildQuery({ namespace: getParam("namespace"), search, limit: 1 });
+    return poll(`${kind}?${query}`, { key: `match ${kind}`, isOptional: true }).data?.total !== 0;
+  };
 }

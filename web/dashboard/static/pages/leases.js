@@ -26,7 +26,7 @@ export function leasesPage() {
   const list = pagedList({
     noun: "lease",
     filters: [
-      nameFilter("Search names and holders"),
+      nameFilter("leases", "Search names and holders"),
       textFilter("holder", "Exact holder"),
       namespaceFilter(),
       selectFilter("mode", "Mode", "All modes", MODES),
@@ -42,8 +42,10 @@ export function leasesPage() {
 
 /** A search finds only current leases, but a name that is free now may still have a history. */
 function historyLink() {
-  const { namespace = getParam("namespace") || "default", name } = parseSearch();
-  if (!name) return nothing;
-  const links = possiblePaths(name).map((path) => describedLockLink({ namespace, path }));
+  const { whole, split } = parseSearch();
+  if (!whole) return nothing;
+  const links = [{ namespace: getParam("namespace") || "default", name: whole }, ...(split?.name ? [split] : [])].flatMap(
+    ({ namespace, name }) => possiblePaths(name).map((path) => describedLockLink({ namespace, path })),
+  );
   return html`<p id="history-link" class="total">For past leases, open ${join(links, " or ")}.</p>`;
 }

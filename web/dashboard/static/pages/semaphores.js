@@ -17,7 +17,7 @@ const COLUMNS = [
 export function semaphoresPage() {
   const list = pagedList({
     noun: "semaphore",
-    filters: [nameFilter("Search names"), namespaceFilter()],
+    filters: [nameFilter("semaphores", "Search names"), namespaceFilter()],
     columns: COLUMNS,
     defaultSort: "name",
     key: lockKey,

@@ -59,13 +59,11 @@ function workList(reading) {
 }
 
 function applyFilters(all) {
-  const { namespace, search } = nameSearchQuery();
-  const [kind, text] = [getParam("kind"), search.toLowerCase()];
+  const matches = (work, text) => work.name.toLowerCase().includes(text.toLowerCase());
+  const { namespace, search } = nameSearchQuery((text) => all.some((work) => matches(work, text)));
+  const kind = getParam("kind");
   return all.filter(
-    (work) =>
-      (!kind || work.kind === kind) &&
-      (!namespace || work.namespace === namespace) &&
-      work.name.toLowerCase().includes(text),
+    (work) => (!kind || work.kind === kind) && (!namespace || work.namespace === namespace) && matches(work, search),
   );
 }
 
