@@ -361,13 +361,13 @@ def test_a_past_wait_is_traced_through_the_waiter_ahead_of_it(page: Page, visit:
         page.press("ArrowLeft")
         page.wait_for(".tooltip", "r waited 40 s")
 
-    with stub_api(page, "timeline", history), stub_api(page, "timeline?namespace", history | {"lanes": lanes[:1]}):
+    with stub_api(page, "timeline", history), stub_api(page, "timeline?namespace=default&path", history | {"lanes": lanes[:1]}):
         visit(f"lock?path=a-warehouse&{urlencode(FIXED_RANGE)}")
         page.box(".track .bar")
         select_the_report()
         page.wait_for(".tooltip", "e on a-warehouse, 10 s", "30 s unexplained", "Show all names during this wait")
         page.press("Enter")
-        wait_for_query(page, **{"from": START_MS + 16_000, "to": START_MS + 64_000, "lanes": 100})
+        wait_for_query(page, **{"from": START_MS + 16_000, "to": START_MS + 64_000, "lanes": 100}, namespace="default")
         page.wait_for(".timeline", "orders")
         select_the_report()
         assert page.texts(".tooltip dd div") == ["b on orders, 30 s", "e on a-warehouse, 10 s"]
@@ -576,6 +576,30 @@ def test_a_colon_in_a_search_is_part_of_the_name(page: Page, visit: Visit, conne
     wait_for_column(page, ["order: 19th"])
     navigate(page, f"{kind}?search=order:+17")  # although there is such a namespace
     wait_for_column(page, ["order: 17"])
+
+
+@pytest.mark.deep
+def test_links_keep_the_namespace(page: Page, visit: Visit, service: str, connect: Connect) -> None:
+    client = connect("cashier", "store")
+    client.acquire("drawer").release()
+    client.acquire("safe")
+
+    def follow_history_link() -> None:
+        page.click("#history-link a")
+        page.wait_for("#history", "granted", "cashier")
+
+    visit("?namespace=store")
+    page.click("nav a[href='work?namespace=store']")
+    page.type("#search input", "drawer")
+    page.press("Enter")
+    follow_history_link()
+    navigate(page, "leases?search=safe")
+    wait_for_column(page, ["store: safe"])
+    follow_history_link()
+    with run_app(f"{service.replace('tcp:', 'lessor:')}/store") as web:
+        page.open(f"http://{web.address}/leases?search=drawer")
+        follow_history_link()
+        page.open("about:blank")
 
 
 # All pages.

@@ -12,9 +12,10 @@ const PREVIOUS_PAGE_INTERVAL_MS = 60_000;
 
 /**
  * Render one page of `/api/${noun}s`. `filters` are controls from filters.js, and `scope` holds parameters that the
- * user cannot change. The remaining options are passed to `table`, and must include `defaultSort`.
+ * user cannot change. `footer` renders something below the rows that it is given.
+ * The remaining options are passed to `table`, and must include `defaultSort`.
  */
-export function pagedList({ noun, filters = [], scope = {}, empty, ...tableOptions }) {
+export function pagedList({ noun, filters = [], scope = {}, empty, footer = () => nothing, ...tableOptions }) {
   const kind = `${noun}s`;
   const values = Object.fromEntries(filters.map(({ name }) => [name, getParam(name)]));
   const params = {
@@ -38,6 +39,7 @@ export function pagedList({ noun, filters = [], scope = {}, empty, ...tableOptio
       summary(rows.length, total, noun),
     ])}
     ${pager(kind, params, list.data?.next)}
+    ${footer(list.data?.[kind] ?? [])}
   `;
 }
 

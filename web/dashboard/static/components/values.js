@@ -11,7 +11,7 @@ export function lockLink(lock, params = {}) {
 }
 
 export function namespacePrefix({ namespace }) {
-  return namespace === "default" ? nothing : html`<span class="muted">${namespace}: </span>`;
+  return !namespace || namespace === "default" ? nothing : html`<span class="muted">${namespace}: </span>`;
 }
 
 /** Link to a name's page, and say whether it is a path or a plain name, since the two can look alike. */

@@ -10,6 +10,8 @@ import { getParam } from "../lib/router.js";
 import { parseSearch } from "../lib/search.js";
 import { html, nothing } from "../lib/view.js";
 
+const MAX_LINKED_NAMESPACES = 3;
+
 const MODES = [
   ["write", "Write (exclusive)"],
   ["read", "Read (shared)"],
@@ -36,16 +38,21 @@ export function leasesPage() {
     defaultSort: "claim",
     key: claimKey,
     empty: "No leases are held, and nobody is waiting.",
+    footer: historyLink,
   });
-  return listPage("Leases", "Everything that is held or waited for right now.", html`${list}${historyLink()}`);
+  return listPage("Leases", "Everything that is held or waited for right now.", list);
 }
 
 /** A search finds only current leases, but a name that is free now may still have a history. */
-function historyLink() {
+function historyLink(leases) {
   const { whole, split } = parseSearch();
   if (!whole) return nothing;
-  const links = [{ namespace: getParam("namespace") || "default", name: whole }, ...(split?.name ? [split] : [])].flatMap(
-    ({ namespace, name }) => possiblePaths(name).map((path) => describedLockLink({ namespace, path })),
+  // Without a filter or a lease of that name, the link names no namespace, and so opens the server's own.
+  const found = new Set(leases.filter(({ name }) => [name, `/${name}`].includes(whole)).map((row) => row.namespace));
+  const namespaces = found.size ? [...found].slice(0, MAX_LINKED_NAMESPACES) : [getParam("namespace")];
+  const names = [...namespaces.map((namespace) => ({ namespace, name: whole })), ...(split?.name ? [split] : [])];
+  const links = names.flatMap(({ namespace, name }) =>
+    possiblePaths(name).map((path) => describedLockLink({ namespace, path })),
   );
   return html`<p id="history-link" class="total">For past leases, open ${join(links, " or ")}.</p>`;
 }

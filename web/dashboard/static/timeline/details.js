@@ -31,7 +31,7 @@ export function itemUrl(item) {
   if (item.end_ms === null) return lockUrl(item, { ...rangeParams(), why: item.claim });
   // The cause of a past wait may be on another name, and only the overview shows those.
   const margin = Math.ceil((item.end - item.start) / 10);
-  return pageUrl("", { ...fixedParams(item.start, item.end, margin), lanes: MAX_LANES });
+  return pageUrl("", { namespace: item.namespace, ...fixedParams(item.start, item.end, margin), lanes: MAX_LANES });
 }
 
 export function renderDetails(item, range, timeline) {
