@@ -244,3 +244,10 @@ def test_shards_without_an_owner_are_named_and_explained(page: Page, web: WebCli
         assert "spelling" not in text
         navigate(page, "lock?path=feeds&path=shards&path=typo")
         page.wait_for("#availability", "Check its spelling")
+
+
+def test_the_cluster_page_has_the_doctors_warnings_about_work(page: Page, web: WebClient, service: str) -> None:
+    with lessor.connect(service) as client, suppress(ZeroDivisionError):
+        run_job(client, "report", "100ms", lambda: 1 / 0)
+    page.open(f"http://{web.address}/cluster")
+    assert "0 warnings" not in page.wait_for("#doctor", "the job 'report' in namespace 'default' is overdue")

@@ -8,6 +8,7 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from ...client.aio.inspector import Inspector
 from ...client.aio.work_reader import WorkReader
 from ...client.clock import now_ms
+from ...client.errors import NotAllowed
 from ...client.ops.work import find_register, serialize_work
 from ...client.sansio.work.reading import Reading, Work
 from ...core.text import format_command
@@ -47,6 +48,13 @@ class WorkApi:
         return JSONResponse(
             {"work": list(map(_serialize, work)), "complete": not gaps, "gaps": gaps, "age": latest.age}
         )
+
+    async def read_for_doctor(self) -> Reading:
+        """Return the shared reading, and treat a failure as `lessor doctor` does."""
+        latest = await self.monitor.request_and_wait(FIRST_READING_S)
+        if latest.error is None:
+            return latest.reading
+        return Reading((), () if isinstance(latest.error, NotAllowed) else (str(latest.error),))
 
     async def scrape(self, _: Request) -> Response:
         """Serve the last reading even if it is outdated. Without its series, Prometheus would end their alerts."""
