@@ -15,7 +15,7 @@ from lessor.testing import Cluster
 
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
-from .browser import Page
+from .browser import Page, stub_api
 from .conftest import WebClient, run_app
 
 pytestmark = pytest.mark.deep
@@ -115,4 +115,36 @@ def test_a_card_whose_own_request_hangs_is_marked_as_stale(page: Page, service: 
             window.fetch = (url, options) => url.includes("overview") ? new Promise(() => {}) : original(url, options);
         }""")
         page.wait_until("document.querySelector('#totals .stale-note') && !document.querySelector('#outage')")
+        page.open("about:blank")
+
+
+def test_a_break_that_has_been_sent_cannot_be_cancelled(page: Page) -> None:
+    with Cluster(1, processes=True) as cluster, run_app(cluster.endpoints) as web:
+        lease = cluster.client(session_timeout=600).acquire("x", ttl=600)
+        page.open(f"http://{web.address}/lock?path=x")
+        page.click("#holders button")
+        page.type("dialog input", "stuck")
+        assert page.texts("dialog button") == ["Cancel", "Break lease"]
+        with paused(cluster):
+            page.press("Enter")
+            page.wait_for("dialog", "Waiting for the response")
+            assert page.texts("dialog button:enabled") == []
+            page.evaluate("document.querySelector('dialog').close()")  # as Escape does
+            page.wait_until("document.querySelector('dialog').open")
+        page.wait_for("#notice", f"(token {lease.token}) was broken")
+        page.open("about:blank")
+
+
+@pytest.mark.parametrize(("indefinite", "dismiss"), [(True, "Close"), (False, "Cancel")])
+def test_a_failed_break_can_be_cancelled_only_if_it_had_no_effect(
+    page: Page, service: str, dismiss: str, *, indefinite: bool
+) -> None:
+    failure = stub_api(page, "leases/", {"error": "no response", "indefinite": indefinite}, 504)
+    with lessor.connect(service) as client, client.lock("doubt"), run_app(service) as web, failure:
+        page.open(f"http://{web.address}/lock?path=doubt")
+        page.click("#holders button")
+        page.type("dialog input", "stuck")
+        page.press("Enter")
+        assert ("still may" in page.wait_for("dialog", "no response")) == indefinite
+        assert page.texts("dialog button:enabled") == [dismiss, "Break lease"]
         page.open("about:blank")

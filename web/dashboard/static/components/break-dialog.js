@@ -1,7 +1,7 @@
 import { request } from "../lib/api.js";
 import { formatCount, formatPath } from "../lib/format.js";
 import { html } from "../lib/view.js";
-import { cancelButton, showDialog } from "./dialog.js";
+import { showDialog } from "./dialog.js";
 
 /** Ask for a reason, and break the lease. The token guarantees that a later holder is never affected. */
 export function showBreakDialog(lease, { otherHolders, waiters, onBroken }) {
@@ -15,7 +15,7 @@ export function showBreakDialog(lease, { otherHolders, waiters, onBroken }) {
       </p>
       <label>Reason (sent to the holder) <input name="reason" maxlength="500" autocomplete="off" required></label>
     `,
-    buttons: html`${cancelButton}<button class="danger">Break lease</button>`,
+    action: { text: "Break lease", style: "danger" },
     async submit({ reason }) {
       await requestBreak(lease.token, reason);
       await onBroken(lease);

@@ -1,36 +1,51 @@
 // Modal forms. They live outside the page's template, so live updates never touch them.
-import { html, render } from "../lib/view.js";
+import { html, nothing, render } from "../lib/view.js";
 
-export const cancelButton = html`
-  <button type="button" @click=${(event) => event.target.closest("dialog").close()}>Cancel</button>
-`;
-
-/** Show a form. `submit` receives its fields; the dialog closes if it succeeds, and shows the error if it throws. */
-export function showDialog({ id, title, content, buttons, submit }) {
-  const dialog = Object.assign(document.createElement("dialog"), { id, onclose: () => dialog.remove() });
+/**
+ * Show a form with the button `action`. `submit` receives its fields; the dialog closes if it succeeds, and shows the
+ * error if it throws. A request cannot be taken back, so Cancel is offered only while nothing may have been changed.
+ * `isRequired` is true for a form that has no Cancel at all.
+ */
+export function showDialog({ id, title, content, action, isRequired = false, submit }) {
+  const dialog = Object.assign(document.createElement("dialog"), { id });
   dialog.setAttribute("aria-labelledby", `${id}-title`);
-  let isSubmitting = false;
+  const state = { isPending: false, isInDoubt: false, error: "" };
   const onSubmit = async (event) => {
     event.preventDefault();
-    if (isSubmitting) return;
-    isSubmitting = true;
+    if (state.isPending) return;
+    const [fields, focused] = [Object.fromEntries(new FormData(event.target)), document.activeElement];
+    update({ isPending: true, error: "" });
     try {
-      await submit(Object.fromEntries(new FormData(event.target)));
+      await submit(fields);
+      update({ isPending: false });
       dialog.close();
     } catch (error) {
-      dialog.querySelector(".error").textContent = error.message;
+      update({ isPending: false, isInDoubt: state.isInDoubt || Boolean(error.isIndefinite), error: error.message });
+      focused.focus();
     }
-    isSubmitting = false;
   };
-  const form = html`
-    <form @submit=${onSubmit}>
-      <h2 id="${id}-title">${title}</h2>
-      ${content}
-      <p class="error" role="alert"></p>
-      <footer>${buttons}</footer>
-    </form>
-  `;
-  render(form, dialog);
+  const update = (changes) => {
+    const { isPending, isInDoubt, error } = Object.assign(state, changes);
+    const dismiss = html`<button type="button" @click=${() => dialog.close()}>${isInDoubt ? "Close" : "Cancel"}</button>`;
+    const doubt = isInDoubt && !isRequired ? "The request may have taken effect, or still may." : nothing;
+    const form = html`
+      <form @submit=${onSubmit}>
+        <h2 id="${id}-title">${title}</h2>
+        <fieldset ?disabled=${isPending}>${content}</fieldset>
+        <p class="error" role="alert">${error || nothing}</p>
+        <p class="progress" role="status">${isPending ? "Sent. Waiting for the response…" : doubt}</p>
+        <footer>
+          ${isPending || isRequired ? nothing : dismiss}
+          <button class=${action.style} ?disabled=${isPending}>${action.text}</button>
+        </footer>
+      </form>
+    `;
+    render(form, dialog);
+  };
+  dialog.oncancel = (event) => void (state.isPending && event.preventDefault());
+  // Browsers let a second Escape through, whatever the page says.
+  dialog.onclose = () => (state.isPending ? dialog.showModal() : dialog.remove());
+  update({});
   document.body.append(dialog);
   dialog.showModal();
 }

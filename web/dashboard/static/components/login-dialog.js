@@ -25,7 +25,8 @@ export function showLoginDialog() {
       <p>Enter the access token that <code>lessor web</code> printed when it started, or ask its administrator.</p>
       <label>Access token <input name="token" type="password" autocomplete="current-password" required></label>
     `,
-    buttons: html`<button class="primary">Log in</button>`,
+    action: { text: "Log in", style: "primary" },
+    isRequired: true,
     async submit({ token }) {
       await request("login", { body: { token } });
       location.reload();

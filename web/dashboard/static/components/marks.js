@@ -5,7 +5,7 @@ import { getParam, urlWith } from "../lib/router.js";
 import { buildQuery } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 import { requestBreak } from "./break-dialog.js";
-import { cancelButton, showDialog } from "./dialog.js";
+import { showDialog } from "./dialog.js";
 import { card, whenLoaded } from "./panel.js";
 import { table } from "./table.js";
 import { lockLink } from "./values.js";
@@ -54,7 +54,7 @@ function showClearDialog({ path, token }) {
       <p>The work that it stands for can then run again.</p>
       <label>Reason <input name="reason" maxlength="500" autocomplete="off" required></label>
     `,
-    buttons: html`${cancelButton}<button class="danger">Clear mark</button>`,
+    action: { text: "Clear mark", style: "danger" },
     async submit({ reason }) {
       await requestBreak(token, reason);
       refreshAll();

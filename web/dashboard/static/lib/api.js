@@ -11,10 +11,11 @@ const GET_OPTIONS = { headers: { "Cache-Control": "max-stale", "Lessor-Fail-Fast
 let handleUnauthorized = () => {};
 
 export class ApiError extends Error {
-  /** `status` is the HTTP status, or 0 if there was no response. */
-  constructor(message, status) {
+  /** `status` is the HTTP status, or 0 if there was no response. `isIndefinite` means that it may yet take effect. */
+  constructor(message, status, isIndefinite) {
     super(message);
     this.status = status;
+    this.isIndefinite = isIndefinite;
   }
 }
 
@@ -30,10 +31,11 @@ export async function request(url, { body, signal, priority = body ? "high" : "l
   try {
     response = await fetch(url, { ...options, priority, signal: AbortSignal.any(signals) });
   } catch {
-    throw new ApiError("cannot reach lessor web", 0);
+    throw new ApiError("cannot reach lessor web", 0, true);
   }
   if (response.status === 401) handleUnauthorized();
   const result = await response.json().catch(() => null); // a proxy's error page is not JSON
   if (response.ok && result) return result;
-  throw new ApiError(result?.error ?? `unexpected response with status ${response.status}`, response.status);
+  const message = result?.error ?? `unexpected response with status ${response.status}`;
+  throw new ApiError(message, response.status, result?.indefinite ?? true);
 }

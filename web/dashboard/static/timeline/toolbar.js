@@ -1,5 +1,5 @@
 // The controls for the timeline's range.
-import { cancelButton, showDialog } from "../components/dialog.js";
+import { showDialog } from "../components/dialog.js";
 import { formatDuration } from "../lib/format.js";
 import { urlWith } from "../lib/router.js";
 import { html, nothing } from "../lib/view.js";
@@ -47,7 +47,7 @@ function showRangeDialog(now) {
     id: "range",
     title: "Go to a time range",
     content: [field("from", "From", start), field("to", "To", end)],
-    buttons: html`${cancelButton}<button class="primary">Show</button>`,
+    action: { text: "Show", style: "primary" },
     submit(fields) {
       const [from, to] = [fields.from, fields.to].map((text) => new Date(text).getTime());
       if (from >= to) throw new Error("The start must be before the end.");
