@@ -606,6 +606,24 @@ def test_links_keep_the_namespace(page: Page, visit: Visit, service: str, connec
 
 
 @pytest.mark.deep
+def test_spaces_that_a_browser_would_drop_are_escaped(
+    page: Page, visit: Visit, enqueue: Enqueue, connect: Connect
+) -> None:
+    client, name, holder = connect("a  b", "gaps"), r"two\x20\x20spaces", r"a\x20\x20b"
+    for each in ("two  spaces", "two spaces", " two spaces "):
+        client.acquire(each)
+    enqueue(connect("next", "gaps"), "two  spaces")
+    visit("leases?namespace=gaps&state=held")
+    wait_for_column(page, [f"gaps: {name}", "gaps: two spaces", r"gaps: \x20two spaces\x20"])
+    page.click("#list a[href^=lock]")
+    page.wait_for("#why li", holder, name)
+    for card in ("#availability", "#holders", "#history", "#timeline"):
+        page.wait_for(card, holder)
+    page.click("#holders button")
+    page.wait_for("dialog", name, holder)
+
+
+@pytest.mark.deep
 def test_invisible_characters_in_a_name_are_escaped(page: Page, visit: Visit, connect: Connect) -> None:
     connect("uploader").acquire(UNICODE_NAME)
     visit(f"leases?{urlencode({'search': UNICODE_NAME})}")

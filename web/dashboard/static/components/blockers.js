@@ -1,12 +1,12 @@
 // "Why is it waiting?": the chain of claims that block a waiter, down to the holders and their hosts.
-import { formatDuration } from "../lib/format.js";
+import { escapeInvisible, formatDuration } from "../lib/format.js";
 import { pathsEqual, pathsOverlap } from "../lib/paths.js";
 import { poll } from "../lib/poll.js";
 import { lockUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 import { describePool, describeSilence } from "./lease-columns.js";
 import { emptyState, whenLoaded } from "./panel.js";
-import { holderLink, join, lockLink } from "./values.js";
+import { holderLink, join, lockLink, message } from "./values.js";
 
 /** Deeper levels are not indented further, so that a long chain still fits in a narrow card. */
 const MAX_INDENT = 5;
@@ -55,13 +55,13 @@ function renderBlocker(blocker) {
       ? `ends in ${formatDuration(lease.expires_in)}`
       : lease && `${lease.waiting ? "waiting" : isReader ? "shared read" : "held"} for ${formatDuration(lease.held_for)}`,
     lease && describeSilence(lease),
-    pins.length > 0 && `pinned by ${pins.join(", ")}`,
+    pins.length > 0 && `pinned by ${pins.map(escapeInvisible).join(", ")}`,
     closed_for && `${formatDuration(closed_for)} left`,
   ].filter(Boolean);
   return html`
     <li class=${reason === "queued" ? nothing : "root-cause"} aria-level=${depth + 1}
       .style=${`--depth: ${Math.min(depth, MAX_INDENT)}`}>
-      <a class="quiet" href=${path ? lockUrl(blocker) : nothing}>${text}</a>
+      <a class="quiet" href=${path ? lockUrl(blocker) : nothing}>${message(text)}</a>
       <small>${join(details, " · ")}</small>
     </li>
   `;

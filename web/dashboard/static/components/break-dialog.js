@@ -1,5 +1,5 @@
 import { request } from "../lib/api.js";
-import { formatCount, formatPath } from "../lib/format.js";
+import { escapeInvisible, formatCount, formatPath } from "../lib/format.js";
 import { html } from "../lib/view.js";
 import { showDialog } from "./dialog.js";
 
@@ -10,7 +10,7 @@ export function showBreakDialog(lease, { otherHolders, waiters, onBroken }) {
     title: `Break the lease on ${lease.resources.map(({ path }) => formatPath(path)).join(", ")}?`,
     content: html`
       <p>
-        <b><bdi>${lease.holder}</bdi></b> holds it with token ${lease.token} and may still be working.
+        <b><bdi>${escapeInvisible(lease.holder)}</bdi></b> holds it with token ${lease.token} and may still be working.
         ${describeEffect(otherHolders, waiters)}
       </p>
       <label>Reason (sent to the holder) <input name="reason" maxlength="500" autocomplete="off" required></label>

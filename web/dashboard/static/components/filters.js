@@ -1,5 +1,6 @@
 // Filter controls. Each edits the URL parameter `name`, and is returned as { name, control }.
 // A filter that does not pass its value to the API unchanged also has a `query` of API parameters.
+import { escapeInvisible } from "../lib/format.js";
 import { getParam, navigate, replaceParams, urlWith } from "../lib/router.js";
 import { hasMatchIn, nameSearchQuery, pollNamespaces } from "../lib/search.js";
 import { html, repeat } from "../lib/view.js";
@@ -22,7 +23,7 @@ export function nameFilter(kind, label) {
 export function selectFilter(name, label, allText, options) {
   const current = getParam(name);
   const choices = new Map([["", allText], ...options]);
-  if (!choices.has(current)) choices.set(current, current);
+  if (!choices.has(current)) choices.set(current, escapeInvisible(current));
   const onChange = (event) => navigate(urlWith({ [name]: event.target.value, cursor: null }), { inPlace: true });
   const renderOption = ([value, text]) => html`<option value=${value} .selected=${value === current}>${text}</option>`;
   const control = html`
@@ -34,6 +35,6 @@ export function selectFilter(name, label, allText, options) {
 }
 
 export function namespaceFilter() {
-  const options = (pollNamespaces().data?.namespaces ?? []).map(({ name }) => [name, name]);
+  const options = (pollNamespaces().data?.namespaces ?? []).map(({ name }) => [name, escapeInvisible(name)]);
   return selectFilter("namespace", "Namespace", "All namespaces", options);
 }

@@ -1,5 +1,5 @@
 // Marks: names, or units of a rate limit, that stay taken until a set time although nobody holds them.
-import { formatCount, formatDuration, formatPath } from "../lib/format.js";
+import { escapeInvisible, formatCount, formatDuration, formatPath } from "../lib/format.js";
 import { poll, refreshAll } from "../lib/poll.js";
 import { getParam, urlWith } from "../lib/router.js";
 import { buildQuery } from "../lib/urls.js";
@@ -12,7 +12,7 @@ import { lockLink } from "./values.js";
 
 const COLUMNS = [
   { title: "Name", cell: (mark) => lockLink(mark) },
-  { title: "Set by", cell: (mark) => mark.holder },
+  { title: "Set by", cell: (mark) => escapeInvisible(mark.holder) },
   { title: "Units", type: "number", cell: (mark) => mark.units ?? nothing },
   { title: "Age", type: "number", cell: (mark) => formatDuration(mark.set_ago) },
   { title: "Ends in", type: "number", cell: (mark) => formatDuration(mark.ends_in) },
@@ -33,7 +33,7 @@ export function marksPage() {
 
 export function markVerdict(mark) {
   return html`
-    <p class="verdict">Marked by <bdi>${mark.holder}</bdi> ${formatDuration(mark.set_ago)} ago.</p>
+    <p class="verdict">Marked by <bdi>${escapeInvisible(mark.holder)}</bdi> ${formatDuration(mark.set_ago)} ago.</p>
     <p>
       Nobody holds the name, but it stays taken for another ${formatDuration(mark.ends_in)}.
       <button class="break" @click=${() => showClearDialog(mark)}>Clear…</button>

@@ -1,4 +1,5 @@
 // The verdict on a name that nobody holds. Any name can be locked, so a mistyped one would otherwise look free.
+import { escapeInvisible } from "../lib/format.js";
 import { possiblePaths } from "../lib/paths.js";
 import { poll } from "../lib/poll.js";
 import { buildQuery, lockKey } from "../lib/urls.js";
@@ -47,7 +48,7 @@ function namespaceNote(name) {
   if (!data || data.namespaces.some(({ created, claims }) => created || claims)) return nothing;
   return html`
     <p>
-      The namespace <b><bdi>${name}</bdi></b> has not been created, and nothing is held in it.
+      The namespace <b><bdi>${escapeInvisible(name)}</bdi></b> has not been created, and nothing is held in it.
       <a href="namespaces">See all namespaces</a>.
     </p>
   `;

@@ -1,5 +1,5 @@
 // Small renderings of values that appear on several pages.
-import { formatMode, formatNumber, formatPath } from "../lib/format.js";
+import { escapeInvisible, formatMode, formatNumber, formatPath } from "../lib/format.js";
 import { lockUrl, pageUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 
@@ -11,7 +11,7 @@ export function lockLink(lock, params = {}) {
 }
 
 export function namespacePrefix({ namespace }) {
-  return !namespace || namespace === "default" ? nothing : html`<span class="muted">${namespace}: </span>`;
+  return !namespace || namespace === "default" ? nothing : html`<span class="muted">${escapeInvisible(namespace)}: </span>`;
 }
 
 /** Link to a name's page, and say whether it is a path or a plain name, since the two can look alike. */
@@ -23,16 +23,21 @@ export function join(parts, separator) {
   return parts.map((part, index) => html`${index ? separator : ""}${part}`);
 }
 
+/** Escape the names in a sentence. Its own spaces are single, but it may begin or end with one. */
+function escapeQuoted(text) {
+  return text.replace(/ {2,}/g, escapeInvisible);
+}
+
 /** Render a message from the nodes, in which commands are quoted with backticks. */
 export function message(text) {
-  return text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+  return text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : escapeQuoted(part)));
 }
 
 /** Render a holder, linked to its session if it has one. */
 export function holderLink({ holder, session }) {
   return session
-    ? html`<a class="quiet" href=${pageUrl("session", { id: session })}>${holder}</a>`
-    : html`<bdi>${holder}</bdi>`;
+    ? html`<a class="quiet" href=${pageUrl("session", { id: session })}>${escapeInvisible(holder)}</a>`
+    : html`<bdi>${escapeInvisible(holder)}</bdi>`;
 }
 
 export function modeBadge(claim) {

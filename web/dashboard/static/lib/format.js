@@ -57,9 +57,12 @@ export function formatPath(path) {
   return escapeInvisible(path.length === 1 ? path[0] : `/${path.join("/")}`);
 }
 
-/** Escape what would make two names look alike or reorder the text around them, in the notation of the CLI. */
+/**
+ * Escape what would make two names look alike or reorder the text around them, in the notation of the CLI.
+ * That includes every space that a browser would collapse or drop.
+ */
 export function escapeInvisible(text) {
-  return text.replace(/(?! )[\p{C}\p{Z}]/gu, (character) => {
+  return text.replace(/(?! )[\p{C}\p{Z}]|(?<=^| ) | (?= |$)/gu, (character) => {
     const code = character.codePointAt(0);
     const [prefix, digits] = code > 0xffff ? ["U", 8] : code > 0xff ? ["u", 4] : ["x", 2];
     return `\\${prefix}${code.toString(16).padStart(digits, "0")}`;

@@ -10,6 +10,7 @@ import { unheldVerdict } from "../components/unheld.js";
 import { fillLevel, lockLink, modeBadge } from "../components/values.js";
 import { followEvents } from "../lib/events.js";
 import {
+  escapeInvisible,
   formatCount,
   formatDuration,
   formatMode,
@@ -48,7 +49,7 @@ export function lockPage() {
   const onBroken = async ({ holder, token }) => {
     refreshAll();
     await details.refresh(); // the dialog stays open until the old holder is gone from the page
-    notice.text = `The lease of ${holder} (token ${token}) was broken at ${formatTime(Date.now())}.`;
+    notice.text = `The lease of ${escapeInvisible(holder)} (token ${token}) was broken at ${formatTime(Date.now())}.`;
     redraw();
   };
   const onBreak = (lease) =>
@@ -56,7 +57,9 @@ export function lockPage() {
   const content = html`
     <header class="page-header">
       <h1 id="name">${formatPath(lock.path)}</h1>
-      <p>in namespace <a href=${pageUrl("leases", { namespace: lock.namespace })}>${lock.namespace}</a></p>
+      <p>
+        in namespace <a href=${pageUrl("leases", { namespace: lock.namespace })}>${escapeInvisible(lock.namespace)}</a>
+      </p>
     </header>
     ${reading ? workVerdicts(reading) : nothing}
     <div class="columns">
@@ -115,10 +118,10 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
     rate_limit && describeRateLimit(rate_limit),
     waiters.total > details.throttled.length && `${formatCount(waiters.total, "waiter")} in the queue.`,
     standbys.length > 0 && `${formatCount(standbys.length, "replica")} standing by to plan a spread, which is normal.`,
-    pins.length > 0 && `Pinned by ${pins.join(", ")}, so its leases do not expire.`,
+    pins.length > 0 && `Pinned by ${pins.map(escapeInvisible).join(", ")}, so its leases do not expire.`,
     closed_for > 0 &&
       `Unavailable for another ${formatDuration(closed_for)} because of a lock delay or a restore.`,
-    lapsed && `${lapsed.holder} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
+    lapsed && `${escapeInvisible(lapsed.holder)} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
   ];
   const isFree = !holders.total && !waiters.total && !closed_for && !mark;
   const isKnown = Boolean(isUsed || lapsed || pins.length || semaphore || register_version || rate_limit);
@@ -138,7 +141,7 @@ function describeHolders({ rows, total }, lock) {
   if (total === 1 && rows.length) {
     const [{ holder, held_for }, resource] = [rows[0], resources[0]];
     const place = resource.isElsewhere ? ` on ${formatPath(resource.path)}` : "";
-    return `Held by ${holder} (${formatMode(resource)}${place}) for ${formatDuration(held_for)}.`;
+    return `Held by ${escapeInvisible(holder)} (${formatMode(resource)}${place}) for ${formatDuration(held_for)}.`;
   }
   const count = formatNumber(total);
   // Leases on the name itself limit the modes of those that were not fetched. Leases on other paths do not.
@@ -215,7 +218,7 @@ function eventsTable({ events, hasGaps, isLoading, isInterrupted }) {
   const columns = [
     { title: "Time", type: "shrink", cell: (event) => (event.time ? momentLink(Date.parse(event.time)) : nothing) },
     { title: "Event", cell: (event) => formatOutcome(event) },
-    { title: "Holder", cell: (event) => event.holder },
+    { title: "Holder", cell: (event) => escapeInvisible(event.holder) },
     TOKEN,
   ];
   const none = hasGaps ? "No events in the retained history." : "No events yet.";

@@ -2,7 +2,7 @@
 import { textFilter } from "../components/filters.js";
 import { pagedList } from "../components/list.js";
 import { listPage } from "../components/panel.js";
-import { formatDuration, formatNumber } from "../lib/format.js";
+import { escapeInvisible, formatDuration, formatNumber } from "../lib/format.js";
 import { pageUrl } from "../lib/urls.js";
 import { html } from "../lib/view.js";
 
@@ -17,7 +17,7 @@ const SETTINGS = [
 const link = (page, { name }, text) => html`<a href=${pageUrl(page, { namespace: name })}>${text}</a>`;
 
 const COLUMNS = [
-  { title: "Name", sort: "name", cell: (row) => link("leases", row, row.name) },
+  { title: "Name", sort: "name", cell: (row) => link("leases", row, escapeInvisible(row.name)) },
   {
     title: "Held and waiting",
     type: "number",

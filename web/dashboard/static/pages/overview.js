@@ -7,7 +7,7 @@ import { claimKey, HELD_FOR, HOLDER, MODE, NAME } from "../components/lease-colu
 import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
 import { lockLink } from "../components/values.js";
-import { formatCount, formatDuration, formatNumber, formatOutcome, formatTime } from "../lib/format.js";
+import { escapeInvisible, formatCount, formatDuration, formatNumber, formatOutcome, formatTime } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { getParam } from "../lib/router.js";
 import { buildQuery, lockKey, pageUrl } from "../lib/urls.js";
@@ -112,7 +112,7 @@ function losses({ markers }) {
     <li>
       <time>${formatTime(loss.time_ms)}</time>
       ${lockLink(loss, rangeParams())}
-      <small><bdi>${loss.holder}</bdi> · ${formatOutcome(loss)}</small>
+      <small><bdi>${escapeInvisible(loss.holder)}</bdi> · ${formatOutcome(loss)}</small>
     </li>
   `;
   const latest = [...byToken.values()].reverse().slice(0, MAX_LOSSES);

@@ -2,7 +2,7 @@
 import { claimKey, SORTABLE_COLUMNS } from "../components/lease-columns.js";
 import { pagedList } from "../components/list.js";
 import { card, emptyState, facts, whenLoaded } from "../components/panel.js";
-import { formatDuration } from "../lib/format.js";
+import { escapeInvisible, formatDuration } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { getParam } from "../lib/router.js";
 import { html, nothing } from "../lib/view.js";
@@ -22,9 +22,9 @@ export function sessionPage() {
 
 function describeSession({ holder, host, namespace, description, timeout, expires_in }) {
   return facts([
-    ["Holder", holder],
+    ["Holder", escapeInvisible(holder ?? "")],
     ["Host", host],
-    ["Namespace", namespace],
+    ["Namespace", escapeInvisible(namespace)],
     ["Description", description],
     ["Timeout", formatDuration(timeout)],
     ["Expires in", formatDuration(expires_in)],

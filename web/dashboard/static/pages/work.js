@@ -73,8 +73,8 @@ function describeEmptiness(reading) {
 }
 
 function details({ details, remedy, needs_attention }) {
-  if (!needs_attention || !remedy) return details;
-  return html`${details}<small><b>What to do:</b> ${message(remedy)}</small>`;
+  if (!needs_attention || !remedy) return message(details);
+  return html`${message(details)}<small><b>What to do:</b> ${message(remedy)}</small>`;
 }
 
 function glance({ job, spread, limit }, age) {

@@ -1,7 +1,7 @@
 // The details of a bar or a marker, shown on hover and on selection.
 import { facts } from "../components/panel.js";
 import { modeBadge } from "../components/values.js";
-import { formatDuration, formatOutcome, formatPath, formatTime } from "../lib/format.js";
+import { escapeInvisible, formatDuration, formatOutcome, formatPath, formatTime } from "../lib/format.js";
 import { lockUrl, pageUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 import { explainWait } from "./causes.js";
@@ -17,11 +17,11 @@ const LOSS_VERBS = { expired: "expired", broken: "was broken", holder_died: "end
 export function describeItem(item) {
   if (item.kind === "leader_changed") return `Node ${item.node} became the leader`;
   const name = formatPath(item.path);
-  if (item.isMarker) return `The lease of ${item.holder} on ${name} ${LOSS_VERBS[item.kind]}`;
+  if (item.isMarker) return `The lease of ${escapeInvisible(item.holder)} on ${name} ${LOSS_VERBS[item.kind]}`;
   const duration = formatDuration((item.end - item.start) / 1000);
   const isOpen = item.end_ms === null;
-  if (item.kind === "hold") return `${item.holder} ${isOpen ? "has held" : "held"} ${name} for ${duration}`;
-  return `${item.holder} ${isOpen ? "has waited" : "waited"} ${duration} for ${name}`;
+  if (item.kind === "hold") return `${escapeInvisible(item.holder)} ${isOpen ? "has held" : "held"} ${name} for ${duration}`;
+  return `${escapeInvisible(item.holder)} ${isOpen ? "has waited" : "waited"} ${duration} for ${name}`;
 }
 
 /** Return the URL with more information about an item. */
@@ -72,7 +72,7 @@ function unexplainedNote(durationMs, canShowMore) {
 function listHolds(holds) {
   if (!holds.length) return null;
   const renderHold = ({ hold, durationMs }) => html`
-    <div><bdi>${hold.holder}</bdi> on <bdi>${formatPath(hold.path)}</bdi>, ${formatDuration(durationMs / 1000)}</div>
+    <div><bdi>${escapeInvisible(hold.holder)}</bdi> on <bdi>${formatPath(hold.path)}</bdi>, ${formatDuration(durationMs / 1000)}</div>
   `;
   const rest = holds.length - MAX_HOLDERS_LISTED;
   return [...holds.slice(0, MAX_HOLDERS_LISTED).map(renderHold), rest > 0 ? `and ${rest} more` : nothing];

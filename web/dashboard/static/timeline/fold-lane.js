@@ -1,7 +1,7 @@
 // Draws the lane that stands for folded siblings.
 import { pollActivity } from "../components/charts.js";
 import { namespacePrefix } from "../components/values.js";
-import { formatCount, formatPath, formatTime } from "../lib/format.js";
+import { escapeInvisible, formatCount, formatPath, formatTime } from "../lib/format.js";
 import { lockUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 import { toggleUrl } from "./folds.js";
@@ -58,7 +58,8 @@ function renderBuckets(buckets, range) {
 
 function renderHolds(members, range) {
   const holds = members.flatMap(({ items }) => items);
-  return holds.map((hold) => renderUsage(hold, range, HEIGHT_PX.max, `${hold.holder} on ${formatPath(hold.path)}`));
+  const describe = ({ holder, path }) => `${escapeInvisible(holder)} on ${formatPath(path)}`;
+  return holds.map((hold) => renderUsage(hold, range, HEIGHT_PX.max, describe(hold)));
 }
 
 function renderUsage({ start, end }, range, height, title) {

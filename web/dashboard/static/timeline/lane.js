@@ -1,6 +1,6 @@
 // Draws one lane of the timeline. Positions are percentages, so a lane adapts to any width without being measured.
 import { lockLink } from "../components/values.js";
-import { formatMode, formatNumber } from "../lib/format.js";
+import { escapeInvisible, formatMode, formatNumber } from "../lib/format.js";
 import { html, nothing, repeat } from "../lib/view.js";
 import { describeItem, renderDetails } from "./details.js";
 import { rangeParams, toPercent } from "./range.js";
@@ -85,7 +85,7 @@ function leaderLabel({ node }, left) {
 function barLabel(bar) {
   if (bar.kind === "wait") return nothing;
   const mode = bar.mode === "write" ? nothing : html`<b>${formatMode(bar)}</b> `;
-  return html`<div>${mode}<span>${bar.holder}</span></div>`;
+  return html`<div>${mode}<span>${escapeInvisible(bar.holder)}</span></div>`;
 }
 
 function tooltip(item, lane, range, timeline) {

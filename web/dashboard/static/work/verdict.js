@@ -27,7 +27,7 @@ function verdict(work, age) {
   const firstStep = job ? "unschedule it" : "stop its replicas";
   return html`
     <div class="work-verdict">
-      <p class="verdict">${stateBadge(work)} ${details}</p>
+      <p class="verdict">${stateBadge(work)} ${message(details)}</p>
       ${remedy ? html`<p><b>What to do:</b> ${message(remedy)}</p>` : nothing}
       ${job ? html`${runsTable(job, age)}<p>${describeDeadline(job, age)}</p>` : nothing}
       ${spread ? [unownedShards(work), replicasTable(spread, age)] : nothing}
