@@ -499,6 +499,22 @@ def test_the_panels_of_the_overview_change_together(page: Page, visit: Visit) ->
         page.wait_for("#totals", "4,162")
 
 
+@pytest.mark.deep
+def test_a_lease_that_has_outlasted_an_outage_has_one_age(page: Page, visit: Visit, connect: Connect) -> None:
+    """The lease clock stands still in an outage, so the timeline has the lease begin earlier than its `held_for`."""
+    client = connect("veteran")
+    client.acquire("aged")
+    hold = make_interval("hold", "v", "write", 220, 0, "") | {"claim": client.describe("aged")[0].claim, "end_ms": None}
+    with stub_api(page, "timeline", KNOWN_HISTORY | {"lanes": [make_lane("aged", hold)], "markers": []}):
+        visit("lock?path=aged")
+        page.box(".track [aria-label='v has held aged for 13 min']")
+        page.wait_for("#availability", "for 13 min")
+        page.wait_for("#holders", "13 min")
+        for href, card in [("./", "#oldest"), ("leases?search=aged", "#list")]:
+            navigate(page, href)
+            page.wait_for(card, "aged", "13 min")
+
+
 # Lists.
 
 

@@ -4,6 +4,7 @@ import { pathsEqual, pathsOverlap } from "../lib/paths.js";
 import { poll } from "../lib/poll.js";
 import { lockUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
+import { getClaimAge } from "../timeline/ages.js";
 import { describePool, describeSilence } from "./lease-columns.js";
 import { emptyState, whenLoaded } from "./panel.js";
 import { holderLink, join, lockLink, message } from "./values.js";
@@ -28,7 +29,7 @@ export function blockerChain(claim, { limit = Infinity, lock } = {}) {
     const wanted = html`${lease.any_of ? `${describePool(lease.any_of)}: ` : nothing}${join(names, ", ")}`;
     return html`
       <div class="chain">
-        <p><b>${holderLink(lease)}</b> has waited <b>${formatDuration(lease.held_for)}</b> for ${wanted}</p>
+        <p><b>${holderLink(lease)}</b> has waited <b>${formatDuration(getClaimAge(lease))}</b> for ${wanted}</p>
         <ol>${blockers.slice(0, limit).map(renderBlocker)}</ol>
         ${remainder(lease, blockers.length - limit, complete)}
       </div>
@@ -49,11 +50,12 @@ function isClaimOn({ namespace, resources, any_of }, lock) {
 function renderBlocker(blocker) {
   const { depth, reason, text, lease, host, pins, closed_for, path } = blocker;
   const isReader = lease?.resources.some((resource) => resource.mode === "read" && pathsEqual(resource.path, path));
+  const state = lease?.waiting ? "waiting" : isReader ? "shared read" : "held";
   const details = [
     host && html`host <b>${host}</b>`,
     reason === "marked"
       ? `ends in ${formatDuration(lease.expires_in)}`
-      : lease && `${lease.waiting ? "waiting" : isReader ? "shared read" : "held"} for ${formatDuration(lease.held_for)}`,
+      : lease && `${state} for ${formatDuration(getClaimAge(lease))}`,
     lease && describeSilence(lease),
     pins.length > 0 && `pinned by ${pins.map(escapeInvisible).join(", ")}`,
     closed_for && `${formatDuration(closed_for)} left`,

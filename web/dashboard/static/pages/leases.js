@@ -9,6 +9,7 @@ import { possiblePaths } from "../lib/paths.js";
 import { getParam } from "../lib/router.js";
 import { parseSearch } from "../lib/search.js";
 import { html, nothing } from "../lib/view.js";
+import { pollPresent, takeAgesFrom } from "../timeline/ages.js";
 
 const MAX_LINKED_NAMESPACES = 3;
 
@@ -25,6 +26,7 @@ const STATES = [
 
 export function leasesPage() {
   if (getParam("marks")) return marksPage();
+  takeAgesFrom(pollPresent({ namespace: getParam("namespace") }));
   const list = pagedList({
     noun: "lease",
     filters: [

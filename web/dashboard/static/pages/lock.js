@@ -24,8 +24,9 @@ import { isClusterDown, poll, refreshAll } from "../lib/poll.js";
 import { getAllParams, getParam, urlWith } from "../lib/router.js";
 import { lockKey, pageUrl } from "../lib/urls.js";
 import { html, nothing, redraw, retain } from "../lib/view.js";
+import { getClaimAge } from "../timeline/ages.js";
 import { fixedParams } from "../timeline/range.js";
-import { timelineCard } from "../timeline/timeline.js";
+import { takeAgesFromTimeline, timelineCard } from "../timeline/timeline.js";
 import { mayHaveOmissions, pollWork } from "../work/reading.js";
 import { workVerdicts } from "../work/verdict.js";
 
@@ -36,6 +37,7 @@ export function lockPage() {
   const asked = { namespace: getParam("namespace"), path: getAllParams("path") };
   const details = poll(`name?${lockKey(asked)}&limit=${MAX_ROWS + 1}`); // one of them may be a mark
   const lock = { ...asked, namespace: asked.namespace || details.data?.namespace || "" }; // the server has a default
+  takeAgesFromTimeline(lock);
   const log = followEvents(lockKey(lock));
   const reading = lock.namespace ? pollWork(lock, { isOptional: true }) : null; // "" would mean every namespace
   const isWork = reading?.data?.work.length > 0;
@@ -139,9 +141,9 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
 function describeHolders({ rows, total }, lock) {
   const resources = rows.map((lease) => findResource(lease, lock));
   if (total === 1 && rows.length) {
-    const [{ holder, held_for }, resource] = [rows[0], resources[0]];
+    const [{ holder }, resource, age] = [rows[0], resources[0], getClaimAge(rows[0])];
     const place = resource.isElsewhere ? ` on ${formatPath(resource.path)}` : "";
-    return `Held by ${escapeInvisible(holder)} (${formatMode(resource)}${place}) for ${formatDuration(held_for)}.`;
+    return `Held by ${escapeInvisible(holder)} (${formatMode(resource)}${place}) for ${formatDuration(age)}.`;
   }
   const count = formatNumber(total);
   // Leases on the name itself limit the modes of those that were not fetched. Leases on other paths do not.

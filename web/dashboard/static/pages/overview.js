@@ -12,8 +12,9 @@ import { poll } from "../lib/poll.js";
 import { getParam } from "../lib/router.js";
 import { buildQuery, lockKey, pageUrl } from "../lib/urls.js";
 import { html, nothing, repeat } from "../lib/view.js";
+import { getLongestWait } from "../timeline/ages.js";
 import { describeRange, rangeParams } from "../timeline/range.js";
-import { pollTimeline, timelineCard } from "../timeline/timeline.js";
+import { pollTimeline, takeAgesFromTimeline, timelineCard } from "../timeline/timeline.js";
 import { attentionLink } from "../work/attention.js";
 
 const MAX_ROWS = 10;
@@ -28,6 +29,7 @@ const leasesUrl = (params) => pageUrl("leases", { ...getScope(), ...params });
 
 export function overviewPage() {
   const scope = getScope();
+  takeAgesFromTimeline(scope);
   const overview = poll(`overview?${buildQuery(scope)}`);
   const allWaiters = html`<a href=${leasesUrl({ state: "waiting", sort: "age" })}>All waiters</a>`;
   const allLeases = html`<a href=${leasesUrl({ state: "held", sort: "age" })}>All leases</a>`;
@@ -99,7 +101,7 @@ function longestQueues({ queues }) {
   const columns = [
     { title: "Name", cell: (queue) => lockLink(queue) },
     { title: "Waiting", type: "number", cell: (queue) => formatNumber(queue.waiting) },
-    { title: "Longest wait", type: "number", cell: (queue) => formatDuration(queue.longest) },
+    { title: "Longest wait", type: "number", cell: (queue) => formatDuration(getLongestWait(queue)) },
   ];
   return table({ columns, rows: queues.slice(0, MAX_ROWS), key: lockKey, empty: "No queues." });
 }

@@ -6,10 +6,12 @@ import { escapeInvisible, formatDuration } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { getParam } from "../lib/router.js";
 import { html, nothing } from "../lib/view.js";
+import { pollPresent, takeAgesFrom } from "../timeline/ages.js";
 
 export function sessionPage() {
   const id = getParam("id");
   const session = /^\d+$/.test(id) ? poll(`sessions/${id}`) : null;
+  takeAgesFrom(pollPresent({ namespace: session?.data?.namespace }));
   const exists = session !== null && session.error?.status !== 404;
   const missing = emptyState(html`This session has ended or never existed. <a href="sessions">See all sessions</a>.`);
   const content = html`
