@@ -515,6 +515,17 @@ def test_a_lease_that_has_outlasted_an_outage_has_one_age(page: Page, visit: Vis
             page.wait_for(card, "aged", "13 min")
 
 
+@pytest.mark.deep
+def test_a_partial_bucket_has_its_share_in_the_average(page: Page, visit: Visit) -> None:
+    times = {"start_ms": START_MS, "history_start_ms": START_MS + 1_400_000, "step": 720}
+    times |= dict.fromkeys(("end_ms", "now_ms"), START_MS + 2_160_000)
+    series = {key: [None] * 3 for key in ("wait_mean", "wait_max", "losses")}
+    series |= {"time_ms": [START_MS + 720_000 * index for index in range(3)], "grants_per_second": [None, 40, 5]}
+    with stub_api(page, "activity", times | series):  # 5,200 grants in 760 seconds
+        visit()
+        page.wait_for("#grants", "6.84 on average")
+
+
 # Lists.
 
 

@@ -13,7 +13,6 @@ const MIN_BAR_HEIGHT = 4;
 
 const sum = (values) => values.reduce((total, value) => total + value, 0);
 const max = (values) => Math.max(0, ...values);
-const mean = (values) => (values.length ? sum(values) / values.length : 0);
 
 /** `series` maps API fields to their labels in the legend. The first is the largest; the others are drawn over it. */
 const CHARTS = [
@@ -21,7 +20,7 @@ const CHARTS = [
     id: "grants",
     title: "Grants per second",
     series: { grants_per_second: "grants" },
-    total: mean,
+    total: (_, data) => getAverageRate(data),
     caption: (peak) => `on average, peak ${formatNumber(peak)}`,
     format: formatNumber,
   },
@@ -47,6 +46,21 @@ const CHARTS = [
 export function pollActivity(scope) {
   const query = buildQuery({ ...scope, ...rangeQuery(), buckets: BUCKETS });
   return poll(`activity?${query}`, { key: `activity ${buildQuery(scope)}` });
+}
+
+/** Return the { start, end, grants } of each bucket that has a rate. That is over the part which the history covers. */
+export function countGrants({ time_ms, step, grants_per_second, history_start_ms, now_ms }) {
+  return time_ms.flatMap((time, index) => {
+    const start = Math.max(time, history_start_ms);
+    const end = Math.max(start + 1, Math.min(time + 1000 * step, now_ms + 1));
+    const rate = grants_per_second[index];
+    return rate === null ? [] : [{ start, end, grants: Math.round((rate * (end - start)) / 1000) }];
+  });
+}
+
+function getAverageRate(data) {
+  const buckets = countGrants(data);
+  return (1000 * sum(buckets.map(({ grants }) => grants))) / sum(buckets.map(({ start, end }) => end - start));
 }
 
 /** Render one card per chart. */
@@ -87,7 +101,7 @@ function renderChart({ title, series, total, caption, format }, data) {
     `;
   };
   return html`
-    <p class="figure"><b>${values.length ? format(total(values)) : "–"}</b> ${caption(peak)}</p>
+    <p class="figure"><b>${values.length ? format(total(values, data)) : "–"}</b> ${caption(peak)}</p>
     <div class="plot">
       <div class="y-axis"><span>${peak ? format(peak) : nothing}</span><span>0</span></div>
       <svg class="chart" viewBox="0 0 ${data.time_ms.length} ${HEIGHT}" preserveAspectRatio="none" role="img"

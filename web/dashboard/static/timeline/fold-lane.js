@@ -1,5 +1,5 @@
 // Draws the lane that stands for folded siblings.
-import { pollActivity } from "../components/charts.js";
+import { countGrants, pollActivity } from "../components/charts.js";
 import { namespacePrefix } from "../components/values.js";
 import { escapeInvisible, formatCount, formatPath, formatTime } from "../lib/format.js";
 import { lockUrl } from "../lib/urls.js";
@@ -18,7 +18,7 @@ const HEIGHT_PX = { min: 3, max: 18 };
 export function renderFold(fold, range, { isPartial, index }) {
   const { lock, members, isOpen } = fold;
   const activity = isPartial && index < MAX_COUNTED_FOLDS ? pollActivity(lock).data : null;
-  const buckets = activity ? toBuckets(activity) : [];
+  const buckets = activity ? countGrants(activity).filter(({ grants }) => grants) : [];
   const total = buckets.reduce((sum, { grants }) => sum + grants, 0);
   const label = formatPath([...lock.path, "…"]);
   return html`
@@ -37,15 +37,6 @@ function describeSample({ lock, members, isOpen }, grants) {
   const link = (text) => html`<a href=${lockUrl(lock, rangeParams())}>${text}</a>`;
   if (!grants) return link(`${members.length} or more names`);
   return html`${link(formatCount(grants, "grant"))}${isOpen ? ` · ${members.length} shown` : nothing}`;
-}
-
-/** The API gives a rate over the part of each bucket that the history covers. */
-function toBuckets({ time_ms, step, grants_per_second, history_start_ms, now_ms }) {
-  return time_ms.flatMap((time, index) => {
-    const [start, end] = [Math.max(time, history_start_ms), Math.min(time + 1000 * step, now_ms + 1)];
-    const grants = Math.round((grants_per_second[index] * Math.max(1, end - start)) / 1000);
-    return grants ? [{ start, end, grants }] : [];
-  });
 }
 
 function renderBuckets(buckets, range) {
