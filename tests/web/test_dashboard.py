@@ -754,6 +754,10 @@ def test_a_names_page_fetches_only_its_latest_events_and_then_follows_it(
         client.acquire("busy-name", holder="latecomer")
         page.wait_for("#history", "granted", "latecomer", "released", "regular")
         assert (page.evaluate("streamed"), len(page.texts("#history tbody tr"))) == (1, 200)
+        page.click("#older")
+        page.wait_until("document.querySelectorAll('#history tbody tr').length > 200")
+        assert page.texts("#history td:nth-child(2)") == ["granted", *["released", "granted"] * 150]
+        page.wait_until("!document.querySelector('#older')")
     navigate(page, "lock?path=quiet-name")
     page.wait_for("#history", "released", "early", "granted", "early")
 

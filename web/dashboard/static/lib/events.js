@@ -2,12 +2,13 @@
 import { request } from "./api.js";
 import { redraw, retain } from "./view.js";
 
-const MAX_EVENTS = 200;
+const PAGE_SIZE = 200;
 const RECONNECT_INTERVAL_MS = 5000;
 
 /**
  * Return an object with the name's latest `events`, newest first. `hasGaps` is set if older ones are gone,
  * `isLoading` while older ones may still be found, and `isInterrupted` while events cannot be received.
+ * If `hasOlder` is set, `showOlder` adds another page.
  */
 export function followEvents(query) {
   return retain(`events ${query}`, () => new EventLog(query));
@@ -19,6 +20,7 @@ class EventLog {
   isLoading = true;
   isInterrupted = false;
   #query;
+  #limit = PAGE_SIZE;
   /** Where the stream resumes, or null until the first page has arrived. */
   #revision = null;
   /** Where the search for older events continues. */
@@ -34,6 +36,17 @@ class EventLog {
     this.#sync();
   }
 
+  get hasOlder() {
+    return this.#cursor !== null && !this.isLoading;
+  }
+
+  showOlder = () => {
+    this.#limit += PAGE_SIZE;
+    this.isLoading = true;
+    this.#sync();
+    redraw();
+  };
+
   /** Browsers allow only six connections per host, so only visible tabs keep their stream open. */
   #sync = () => {
     if (document.hidden) return this.#source?.close();
@@ -45,19 +58,34 @@ class EventLog {
   async #fetchOlder() {
     const { signal } = (this.#fetching = new AbortController());
     const cursor = this.#cursor ? `&cursor=${this.#cursor}` : "";
-    const page = await request(`api/history?${this.#query}&limit=${MAX_EVENTS}${cursor}`, { signal }).catch(() => null);
+    const page = await request(`api/history?${this.#query}&limit=${PAGE_SIZE}${cursor}`, { signal }).catch(() => null);
     if (signal.aborted) return;
     this.#fetching = null;
     if (this.#revision === null) this.isInterrupted = !page;
     if (page) {
-      this.events.push(...page.events.slice(0, MAX_EVENTS - this.events.length));
+      this.events.push(...page.events);
       this.hasGaps ||= page.has_gaps;
       this.#revision ??= page.revision;
       this.#cursor = page.next;
-      this.isLoading = page.next !== null && this.events.length < MAX_EVENTS;
+      this.isLoading = page.next !== null && this.events.length < this.#limit;
+      this.#trim();
       this.#sync();
     }
     redraw();
+  }
+
+  /** Drop the oldest events beyond the limit, and note where to find them again. */
+  #trim() {
+    const [dropped] = this.events.splice(this.#limit);
+    if (!dropped) return;
+    this.#stopFetching();
+    this.#cursor = dropped.revision;
+  }
+
+  #stopFetching() {
+    this.#fetching?.abort();
+    this.#fetching = null;
+    this.isLoading = false;
   }
 
   #connect() {
@@ -72,14 +100,15 @@ class EventLog {
     this.#listen("checkpoint", () => {});
     this.#listen("reset", () => {
       // The stream replays another cluster's history from its start.
-      this.#fetching?.abort();
+      this.#stopFetching();
       this.events = [];
-      this.hasGaps = this.isLoading = false;
+      this.#cursor = null;
+      this.hasGaps = false;
     });
     this.#listen("event", (event) => {
       if (event.kind === "renewed") return; // renewals would drown out everything else
       this.events.unshift(event);
-      this.events.splice(MAX_EVENTS);
+      this.#trim();
     });
   }
 

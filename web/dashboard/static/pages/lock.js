@@ -216,7 +216,19 @@ function momentLink(time) {
   return html`<a href=${href} title="Show in the timeline" data-in-place @click=${reveal}>${formatTime(time)}</a>`;
 }
 
-function eventsTable({ events, hasGaps, isLoading, isInterrupted }) {
+function olderEvents({ events, hasGaps, hasOlder, isLoading, showOlder }) {
+  if (!events.length) return nothing;
+  if (isLoading) return html`<p class="total">Loading older events…</p>`;
+  if (!hasOlder) return hasGaps ? html`<p class="total">Some events are no longer retained.</p>` : nothing;
+  return html`
+    <p class="total">
+      The latest ${formatCount(events.length, "event")}. <button id="older" @click=${showOlder}>Show older</button>
+    </p>
+  `;
+}
+
+function eventsTable(log) {
+  const { events, hasGaps, isLoading, isInterrupted } = log;
   const columns = [
     { title: "Time", type: "shrink", cell: (event) => (event.time ? momentLink(Date.parse(event.time)) : nothing) },
     { title: "Event", cell: (event) => formatOutcome(event) },
@@ -231,5 +243,6 @@ function eventsTable({ events, hasGaps, isLoading, isInterrupted }) {
   return html`
     ${isStale ? html`<p class="stale-note">Not receiving events. Retrying…</p>` : nothing}
     ${isStale && !events.length ? nothing : list}
+    ${olderEvents(log)}
   `;
 }
