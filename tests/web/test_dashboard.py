@@ -129,6 +129,7 @@ def wait_for_column(page: Page, expected: list[str]) -> None:
 def test_a_condition_is_shown_with_its_remedy(page: Page, visit: Visit, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("lessor.core.diagnostics.capacity.DISK_FULL_BYTES", 1 << 62)
     visit()
+    page.click("#conditions summary")
     page.wait_for("#conditions", "fault", "the disk of node 1 has", "free some space")
     page.wait_for("#status", "1 fault", "leader: node 1")
 
@@ -825,9 +826,24 @@ def test_conditions_do_not_move_the_page_and_charts_have_axes(page: Page, visit:
     condition = {"level": "fault", "cause": "it is empty", "remedy": "run `lessor init` once"}
     with stub_api(page, "nodes", {"healthy": True, "leader": 1, "nodes": [], "conditions": [condition]}):
         visit()
+        page.wait_for("#conditions", "it is empty")
+        assert page.box("#totals")["y"] == top
+        page.click("#conditions summary")
         assert "`" not in page.wait_for("#conditions", "run lessor init once")
         assert page.texts("#conditions code") == ["lessor init"]
-        assert page.box("#totals")["y"] == top
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("width", [400, 1_300])
+def test_the_overview_names_the_leader_and_its_conditions_cover_nothing(page: Page, visit: Visit, width: int) -> None:
+    condition = {"level": "warning", "cause": "the disk is slow " * 20, "remedy": "replace it"}
+    with stub_api(page, "nodes", {"healthy": True, "leader": 3, "nodes": [], "conditions": [condition] * 3}):
+        visit(width=width)
+        page.wait_for("#totals", "Leader: node 3")
+        assert page.box("#conditions")["height"] < 50
+        page.click("#conditions summary")
+        assert page.box("#conditions")["bottom"] <= page.box("#totals")["top"]
+        assert page.evaluate("document.documentElement.scrollWidth <= document.documentElement.clientWidth")
 
 
 @pytest.mark.deep

@@ -6,7 +6,7 @@ import { findingsTable, pollCluster } from "../components/health.js";
 import { claimKey, HELD_FOR, HOLDER, MODE, NAME } from "../components/lease-columns.js";
 import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
-import { lockLink } from "../components/values.js";
+import { lockLink, message } from "../components/values.js";
 import { escapeInvisible, formatCount, formatDuration, formatNumber, formatOutcome, formatTime } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { getParam } from "../lib/router.js";
@@ -34,8 +34,11 @@ export function overviewPage() {
   const allWaiters = html`<a href=${leasesUrl({ state: "waiting", sort: "age" })}>All waiters</a>`;
   const allLeases = html`<a href=${leasesUrl({ state: "held", sort: "age" })}>All leases</a>`;
   const content = html`
-    <header class="page-header with-filter"><h1>Overview</h1>${namespaceFilter().control}</header>
-    ${conditionsCard(pollCluster().data?.conditions ?? [])}
+    <header class="page-header with-filter">
+      <h1>Overview</h1>
+      ${conditionsCard(pollCluster())}
+      ${namespaceFilter().control}
+    </header>
     <div class="summary">
       ${card("totals", "Right now", [whenLoaded(overview, totals), attentionLink(scope)])}
       ${activityCharts(scope)}
@@ -55,14 +58,17 @@ export function overviewPage() {
   return { title: "Overview", content };
 }
 
-function conditionsCard(conditions) {
+function conditionsCard(cluster) {
+  const conditions = cluster.data?.conditions ?? [];
   if (!conditions.length) return nothing;
   const findings = conditions.map(({ level, cause, remedy }) => ({ level, text: cause, remedy }));
-  // The card floats above the page, so that nothing moves under the pointer when it comes or goes.
+  // Until it is opened, the card is one line of the header, so it covers nothing, and moves nothing on a wide page.
   return html`
-    <details id="conditions" class="card" open>
-      <summary><b>Needs attention</b> ${formatCount(conditions.length, "condition")}</summary>
-      ${findingsTable(findings)}
+    <details id="conditions" class="card">
+      <summary>
+        <b>Needs attention</b> ${formatCount(conditions.length, "condition")}<span>: ${message(findings[0].text)}</span>
+      </summary>
+      ${whenLoaded(cluster, () => findingsTable(findings))}
       <a href="cluster">See the nodes</a>
     </details>
   `;
@@ -78,6 +84,7 @@ function totals({ held, waiting, marks }) {
       ${marks ? html`<a href=${leasesUrl({ marks: 1 })}><b>${formatNumber(marks)}</b> marked</a>` : nothing}
       <a href="cluster"><b>${nodesUp}</b> nodes up</a>
     </div>
+    <p id="leader" class="muted">${cluster?.healthy ? `Leader: node ${cluster.leader}` : "No leader is confirmed"}</p>
   `;
 }
 
