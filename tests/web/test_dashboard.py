@@ -362,7 +362,10 @@ def test_a_past_wait_is_traced_through_the_waiter_ahead_of_it(page: Page, visit:
         page.press("ArrowLeft")
         page.wait_for(".tooltip", "r waited 40 s")
 
-    with stub_api(page, "timeline", history), stub_api(page, "timeline?namespace=default&path", history | {"lanes": lanes[:1]}):
+    with (
+        stub_api(page, "timeline", history),
+        stub_api(page, "timeline?namespace=default&path", history | {"lanes": lanes[:1]}),
+    ):
         visit(f"lock?path=a-warehouse&{urlencode(FIXED_RANGE)}")
         page.box(".track .bar")
         select_the_report()
@@ -923,3 +926,30 @@ def test_marks_are_counted_listed_and_cleared(page: Page, visit: Visit, connect:
     page.wait_for("#availability", "The lock is free.")
     navigate(page, "lock?namespace=marked&path=api")
     page.wait_for("#availability", "Rate limit: 1 unit used")
+
+
+@pytest.mark.deep
+def test_only_a_key_that_may_break_is_offered_to(page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with keyed(tmp_path, 1) as cluster, lessor.connect(cluster.connect_to, key=cluster.key("alice")) as operator:
+        cluster.wait_for_upgrade()
+        key = cluster.make_unknown_key("viewer")
+        operator.allow_key("viewer", key.with_suffix(".pub").read_text().split()[0], right="see", namespace="default")
+        operator.allow_key("viewer", right="manage", namespace="default", under="ours")
+        monkeypatch.setenv("LESSOR_KEY", str(key))
+        for name in ("ours", "theirs"):
+            operator.acquire(name, holder="worker")
+        operator.once("done", keep="1h")(lambda: None)()
+        operator.pin("ours", "nobody")
+        with run_app(cluster.connect_to) as web:
+            until(lambda: web.request("GET", "/api/leases")[0] == 200, "the node accepts the key")
+            page.open(f"http://{web.address}/lock?path=ours")
+            page.box("#holders .break")
+            assert list(operator.about("ours").pins) == ["nobody"], "asking changes nothing"
+            for name, card, text in [("theirs", "#holders", "worker"), ("done", "#availability", "Marked by")]:
+                assert json.loads(web.request("GET", f"/api/rights?path={name}")[2]) == {"may_break": False}
+                page.open(f"http://{web.address}/lock?path={name}")
+                page.wait_for(card, text)
+                page.wait_until("performance.getEntriesByType('resource').some(({ name }) => name.includes('rights'))")
+                page.evaluate("new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))")
+                assert page.texts(".break") == []
+            page.open("about:blank")

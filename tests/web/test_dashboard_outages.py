@@ -1,6 +1,5 @@
 """The dashboard never shows the past as the present, whether the nodes or `lessor web` stop responding."""
 
-import json
 import signal
 import subprocess
 import sys

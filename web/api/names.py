@@ -1,4 +1,4 @@
-"""The request handler that describes one name."""
+"""The request handlers that describe one name."""
 
 from collections import Counter
 from collections.abc import Container, Iterable
@@ -44,6 +44,11 @@ class NameApi:
             return JSONResponse(await self._cache.get(f"{request.scope['path']}?{request.query_params}", fetch))
         body, _ = await fetch()
         return JSONResponse(body)
+
+    async def get_rights(self, request: Request) -> Response:
+        namespace, path = parse_target(request, self._clients.namespace)
+        async with self._clients.borrow(namespace) as client:
+            return JSONResponse({"may_break": await WaitInspector(client).may_manage(namespace, path or ())})
 
     async def _read(self, namespace: str, path: tuple[str, ...], limit: int | None) -> Json:
         async with self._clients.borrow(namespace) as client:

@@ -31,12 +31,12 @@ export function marksPage() {
   return { title: "Marks", section: "leases", content };
 }
 
-export function markVerdict(mark) {
+export function markVerdict(mark, canClear) {
   return html`
     <p class="verdict">Marked by <bdi>${escapeInvisible(mark.holder)}</bdi> ${formatDuration(mark.set_ago)} ago.</p>
     <p>
       Nobody holds the name, but it stays taken for another ${formatDuration(mark.ends_in)}.
-      <button class="break" @click=${() => showClearDialog(mark)}>Clear…</button>
+      ${canClear ? html`<button class="break" @click=${() => showClearDialog(mark)}>Clear…</button>` : nothing}
     </p>
   `;
 }

@@ -1,6 +1,6 @@
 // The page of one name: its work, availability, holders, waiters and history. Leases can be broken only here.
 import { blockerChain } from "../components/blockers.js";
-import { showBreakDialog } from "../components/break-dialog.js";
+import { mayBreak, showBreakDialog } from "../components/break-dialog.js";
 import { activityCharts } from "../components/charts.js";
 import { claimKey, DATA, describePool, EXPIRY, HELD_FOR, HOLDER, TOKEN } from "../components/lease-columns.js";
 import { describeRateLimit, markVerdict } from "../components/marks.js";
@@ -44,6 +44,7 @@ export function lockPage() {
   const evidence = { isUsed: isWork || log.events.length > 0, mayBeWork: !reading || mayHaveOmissions(reading) };
   const notice = retain(`notice ${lockKey(lock)}`, () => ({ text: "" }));
   const { holders, waiters } = groupClaims(details.data, lock);
+  const canBreak = details.data !== null && mayBreak(lock);
   const explained = Math.round(Number(getParam("why"))) || waiters.rows[0]?.claim;
   const explanation = explained
     ? html`<div class="scrolls">${blockerChain(explained, { lock })}</div>`
@@ -68,7 +69,7 @@ export function lockPage() {
       ${card(
         "availability",
         "Availability",
-        whenLoaded(details, (data) => availability(data, holders, waiters, lock, evidence)),
+        whenLoaded(details, (data) => availability(data, holders, waiters, lock, evidence, canBreak)),
       )}
       ${card("why", "Why is it waiting?", explanation)}
     </div>
@@ -78,7 +79,7 @@ export function lockPage() {
       "Holders",
       html`
         <p id="notice" role="status">${notice.text || nothing}</p>
-        ${whenLoaded(details, () => holdersTable(holders, lock, onBreak))}
+        ${whenLoaded(details, () => holdersTable(holders, lock, canBreak ? onBreak : null))}
       `,
     )}
     ${card(
@@ -114,7 +115,7 @@ function findResource(lease, lock) {
   return { namespace: lease.namespace, path, mode, units: count, isElsewhere: !pathsEqual(path, lock.path) };
 }
 
-function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
+function availability(details, holders, waiters, lock, { isUsed, mayBeWork }, canBreak) {
   const { closed_for, lapsed, pins, semaphore, register_version, mark, rate_limit, standbys } = details;
   const notes = [
     rate_limit && describeRateLimit(rate_limit),
@@ -131,7 +132,7 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
     ? unheldVerdict(lock, isKnown, mayBeWork)
     : html`<p class="verdict">${holders.total ? describeHolders(holders, lock) : "The lock is not held."}</p>`;
   return html`
-    ${mark ? markVerdict(mark) : verdict}
+    ${mark ? markVerdict(mark, canBreak) : verdict}
     ${semaphore ? html`<p>Units in use: ${fillLevel(semaphore)}</p>` : nothing}
     ${notes.filter(Boolean).map((note) => html`<p>${note}</p>`)}
   `;
@@ -190,12 +191,8 @@ function truncationNote(total, { namespace, path }) {
 
 function holdersTable(holders, lock, onBreak) {
   const breakButton = (lease) => html`<button class="break" @click=${() => onBreak(lease)}>Break…</button>`;
-  return claimsTable(
-    [HELD_FOR, EXPIRY, TOKEN, DATA, { title: "", type: "number", cell: breakButton }],
-    holders,
-    lock,
-    "No holders.",
-  );
+  const actions = onBreak ? [{ title: "", type: "number", cell: breakButton }] : [];
+  return claimsTable([HELD_FOR, EXPIRY, TOKEN, DATA, ...actions], holders, lock, "No holders.");
 }
 
 function waitersTable(waiters, lock, explained) {
