@@ -31,6 +31,10 @@ export function refreshAll() {
   for (const poller of pollers) poller.refresh();
 }
 
+export function isLoggedOut() {
+  return [...pollers].some(({ error }) => error?.status === 401);
+}
+
 /** Return the error of a request that the page needs, if one was refused for lack of a right. */
 export function findMissingRight() {
   return [...pollers].find(({ error, isOptional }) => !isOptional && error?.status === 403)?.error;
