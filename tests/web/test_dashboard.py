@@ -488,7 +488,7 @@ def test_the_panels_of_the_overview_change_together(page: Page, visit: Visit) ->
             if (isHeld) await new Promise((resolve) => (window.release = resolve));
             if (!window.isArmed || !url.startsWith("api/overview")) return original(url, options);
             const json = async () => (window.isSent = true) && { held: 4162, waiting: 0, oldest: [], queues: [] };
-            return { ok: true, json };
+            return { ok: true, headers: new Headers(), json };
         };
     }"""
     with page.preload(hold_back):

@@ -11,6 +11,7 @@ import pytest
 
 import lessor
 from lessor.testing import Cluster
+from lessor.web.api import inspection
 
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
@@ -146,4 +147,15 @@ def test_a_failed_break_can_be_cancelled_only_if_it_had_no_effect(
         page.press("Enter")
         assert ("still may" in page.wait_for("dialog", "no response")) == indefinite
         assert page.texts("dialog button:enabled") == [dismiss, "Break lease"]
+        page.open("about:blank")
+
+
+def test_a_result_that_has_grown_old_in_the_servers_cache_is_marked_as_stale(
+    page: Page, service: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(inspection, "CACHE_TTL_MIN_S", 600)  # as on a very busy cluster
+    with run_app(service) as web:
+        page.open(f"http://{web.address}/")
+        page.wait_for("#live", "Delayed")
+        page.wait_for("#totals", "Not updated since")
         page.open("about:blank")

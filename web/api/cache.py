@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Generic, TypeVar
 
 from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
 
 Json = dict[str, Any]
 T = TypeVar("T")
@@ -25,6 +26,7 @@ def accepts_stale(request: Request) -> bool:
 class _Entry(Generic[T]):
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     value: T | None = None
+    fetched_at: float = 0.0
     expires_at: float = 0.0
 
 
@@ -43,9 +45,22 @@ class TtlCache(Generic[T]):
         async with entry.lock:
             if entry.value is None or loop.time() >= entry.expires_at:
                 entry.value, ttl_s = await fetch()
-                entry.expires_at = loop.time() + ttl_s
+                entry.fetched_at = loop.time()
+                entry.expires_at = entry.fetched_at + ttl_s
             return entry.value
+
+    def get_age(self, key: str) -> float:
+        """Return the seconds since the cached value was fetched, or 0 if there is none."""
+        entry = self._entries.get(key)
+        return 0 if entry is None or entry.value is None else asyncio.get_running_loop().time() - entry.fetched_at
 
     def clear(self) -> None:
         """Forget all values, including those that are still being fetched."""
         self._entries.clear()
+
+
+async def respond_from(cache: TtlCache[Json], request: Request, fetch: Fetch[Json]) -> Response:
+    """Return the response for the request's URL, and say how old it is."""
+    key = f"{request.scope['path']}?{request.query_params}"
+    body = await cache.get(key, fetch)
+    return JSONResponse(body, headers={"Age": str(int(cache.get_age(key)))})

@@ -14,7 +14,7 @@ from ...client.views import Excerpt, LeaseView
 from ...core import limits
 from ...core.bookkeeping import Listing
 from ..clients import ClientPool
-from .cache import Json, TtlCache, accepts_stale
+from .cache import Json, TtlCache, accepts_stale, respond_from
 from .inspection import get_limit
 from .requests import list_name_warnings, parse_target
 from .views import serialize_lease, serialize_name
@@ -41,7 +41,7 @@ class NameApi:
             return body, max(0, body["held"] + body["waiting"] - limits.LIST_PAGE_MAX) * CACHE_TTL_PER_CLAIM_S
 
         if limit and accepts_stale(request):
-            return JSONResponse(await self._cache.get(f"{request.scope['path']}?{request.query_params}", fetch))
+            return await respond_from(self._cache, request, fetch)
         body, _ = await fetch()
         return JSONResponse(body)
 

@@ -24,7 +24,12 @@ export function onUnauthorized(callback) {
 }
 
 /** Return the parsed response, or throw an ApiError. Uses POST if there is a body. */
-export async function request(url, { body, signal, priority = body ? "high" : "low" } = {}) {
+export async function request(url, options) {
+  return (await requestWithAge(url, options)).data;
+}
+
+/** Like `request`, but return the `data` along with the `ageMs` that it had reached in the server's cache. */
+export async function requestWithAge(url, { body, signal, priority = body ? "high" : "low" } = {}) {
   const options = body ? { method: "POST", body: JSON.stringify(body) } : GET_OPTIONS;
   const signals = [AbortSignal.timeout(TIMEOUT_MS), signal].filter(Boolean);
   let response;
@@ -35,7 +40,7 @@ export async function request(url, { body, signal, priority = body ? "high" : "l
   }
   if (response.status === 401) handleUnauthorized();
   const result = await response.json().catch(() => null); // a proxy's error page is not JSON
-  if (response.ok && result) return result;
+  if (response.ok && result) return { data: result, ageMs: 1000 * Number(response.headers.get("Age")) };
   const message = result?.error ?? `unexpected response with status ${response.status}`;
   throw new ApiError(message, response.status, result?.indefinite ?? true);
 }

@@ -1,5 +1,5 @@
 // Keeps API responses up to date for as long as a view uses them and the tab is visible.
-import { request } from "./api.js";
+import { requestWithAge } from "./api.js";
 import { redraw, retain } from "./view.js";
 
 const ROUND_INTERVAL_MS = 1500;
@@ -111,10 +111,7 @@ class Poller {
     const priority = this.#needsLeader ? "low" : "high"; // the health gets the next free connection
     this.#isBusy = true;
     this.#askedAt ??= Date.now();
-    const response = await request(`api/${path}`, { signal, priority }).then(
-      (data) => ({ data }),
-      (error) => ({ error }),
-    );
+    const response = await requestWithAge(`api/${path}`, { signal, priority }).catch((error) => ({ error }));
     return () => {
       if (signal.aborted) return;
       this.#store(path, response);
@@ -123,11 +120,11 @@ class Poller {
     };
   }
 
-  #store(path, { data, error = null }) {
+  #store(path, { data, ageMs, error = null }) {
     this.error = error;
     this.#askedAt = null;
     if (!error) {
-      [this.data, this.#dataPath, this.updatedAt] = [data, path, Date.now()];
+      [this.data, this.#dataPath, this.updatedAt] = [data, path, Date.now() - ageMs];
       return;
     }
     // During an outage, the last known state is still useful. It is not if it answered a different query.

@@ -1,6 +1,7 @@
 // The controls for the timeline's range.
 import { showDialog } from "../components/dialog.js";
 import { formatDuration } from "../lib/format.js";
+import { isClusterDown } from "../lib/poll.js";
 import { urlWith } from "../lib/router.js";
 import { html, nothing } from "../lib/view.js";
 import { PAN_STEP, ZOOM_STEP } from "./controller.js";
@@ -8,7 +9,7 @@ import { freeze, getRange, goLive, liveParams, moveTo, pan, zoom } from "./range
 
 const PRESETS_S = [120, 300, 3600, 43_200];
 
-export function toolbar(timeline, isOffline) {
+export function toolbar(timeline, isStale) {
   const { span, isLive } = getRange();
   const button = (label, symbol, onClick) =>
     html`
@@ -20,7 +21,7 @@ export function toolbar(timeline, isOffline) {
     <a class="button" href=${urlWith(liveParams(seconds * 1000))} data-in-place
       aria-current=${isLive && span === seconds * 1000 ? "true" : nothing}>${formatDuration(seconds)}</a>
   `;
-  const state = isLive ? (isOffline ? "Offline" : "Live") : "Paused";
+  const state = isLive ? (isClusterDown() ? "Offline" : isStale ? "Delayed" : "Live") : "Paused";
   const toggleLive = () => (isLive ? freeze(timeline.now - span, span) : goLive());
   return html`
     <div class="button-group" role="group" aria-label="Time range">
