@@ -33,9 +33,8 @@ def paused(cluster: Cluster) -> Iterator[None]:
             cluster.resume(node)
 
 
-def test_hanging_reads_cannot_hide_an_outage(page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
-    """No read times out in this test, so only the news of the outage can free a connection."""
-    monkeypatch.setenv("LESSOR_REQUEST_TIMEOUT", "600")
+def test_hanging_reads_cannot_hide_an_outage(page: Page) -> None:
+    """Reads wait for minutes in this test, so only the news of the outage can free a connection in time."""
     with ThreadPoolExecutor() as executor, Cluster(3, processes=True) as cluster, run_app(cluster.endpoints) as web:
         for name in "abc":
             cluster.client(holder="holder").acquire(name, ttl=600)
@@ -54,12 +53,15 @@ def test_hanging_reads_cannot_hide_an_outage(page: Page, monkeypatch: pytest.Mon
         cluster.kill(1)
         cluster.kill(2)
         page.evaluate("""import("./static/lib/api.js").then(({ request }) => {
-            for (let index = 0; index < 12; index++) request(`api/leases?search=${index}`).catch(() => {});
+            for (let index = 0; index < 30; index++) request(`api/leases?search=${index}`).catch(() => {});
             openGate();
         })""")
         page.wait_for("#outage", "The cluster is unavailable")
         page.wait_for("#live", "Offline")
         assert "healthy" not in page.text("#status")
+        for route in ("leases", "name?name=a", "work?name=a", "rights?name=a"):
+            status, _, body = web.request("GET", f"/api/{route}", headers={"Lessor-Fail-Fast": "1"})
+            assert (status, b"see the state of its nodes" in body) == (504, True)
         cluster.restart(1)
         page.wait_for("#live", "Live")
         page.open("about:blank")

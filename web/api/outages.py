@@ -39,7 +39,7 @@ def fail_fast(handler: Handler, is_healthy: Callable[[], Awaitable[bool]]) -> Ha
             if read.done():
                 return read.result()
             outage.result()
-            raise Unavailable("the cluster is unavailable; see the state of its nodes")
+            raise Unavailable("the cluster is unavailable; see the state of its nodes", indefinite=False)
         finally:
             read.cancel()
             outage.cancel()
