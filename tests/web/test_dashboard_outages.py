@@ -102,6 +102,7 @@ def test_data_is_marked_as_stale_while_the_server_hangs(page: Page, service: str
             page.wait_for(f"#{card}", "Not updated since")
         page.wait_for("#history", "Not receiving events")
         assert (page.text("#live"), page.text("#status")) == ("Offline", "no response")
+        assert "to now" not in page.text("#timeline")
         process.send_signal(signal.SIGCONT)
         page.wait_for("#holders", "No holders.")
         page.wait_until("!document.querySelector('#outage, .stale-note')")

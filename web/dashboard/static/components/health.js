@@ -36,7 +36,7 @@ export function statusBadge({ data, error, isStale, isUnanswered }) {
 /** Explain why the rest of the page is out of date or incomplete. */
 export function connectionAlert({ data, error, isUnanswered, updatedAt }) {
   const alert = (title, text) => html`<p id="outage" role="alert"><b>${title}</b> ${text}</p>`;
-  if (error?.status === 401) return alert("You are not logged in.", "Reload the page to log in.");
+  if (error?.status === 401) return nothing; // the login dialog is open
   if (error || isUnanswered) {
     const age = updatedAt ? `This page was last updated at ${formatTime(updatedAt)}. ` : "";
     return alert(`Disconnected: ${error?.message ?? "lessor web is not responding"}.`, `${age}Retrying…`);

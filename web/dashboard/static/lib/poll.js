@@ -9,6 +9,7 @@ const ROUND_WAIT_MS = 1000;
 const THROTTLE_MS = 200;
 /** How late a refresh may be before its data counts as stale. */
 const GRACE_MS = 3000;
+const RETRY_MS = 3000;
 const STALE_CHECK_INTERVAL_MS = 250;
 
 const pollers = new Set();
@@ -48,6 +49,10 @@ export function noteHealth(health) {
 
 export function isClusterDown() {
   return outage.isClusterDown;
+}
+
+function isOutage(error) {
+  return error !== null && (error.status === 0 || error.status >= 500);
 }
 
 class Poller {
@@ -128,14 +133,18 @@ class Poller {
       return;
     }
     // During an outage, the last known state is still useful. It is not if it answered a different query.
-    const isOutage = error.status === 0 || error.status >= 500;
-    if (!isOutage || path !== this.#dataPath) this.data = null;
+    if (!isOutage(error) || path !== this.#dataPath) this.data = null;
   }
 
   #scheduleNext(loadedPath) {
     this.#isBusy = false;
     if (loadedPath !== this.#path) this.refresh();
-    else if (this.#intervalMs !== null) this.#timer = setTimeout(() => this.refresh(), this.#intervalMs - THROTTLE_MS);
+    else if (this.#intervalMs !== null) this.#timer = setTimeout(() => this.refresh(), this.#pauseMs - THROTTLE_MS);
+  }
+
+  /** What an outage has interrupted is tried again soon, however rarely it is read otherwise. */
+  get #pauseMs() {
+    return isOutage(this.error) ? Math.min(this.#intervalMs, RETRY_MS) : this.#intervalMs;
   }
 
   dispose() {

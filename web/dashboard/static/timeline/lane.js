@@ -8,6 +8,8 @@ import { rangeParams, toPercent } from "./range.js";
 const HOLD_ROW_PX = 20;
 const WAIT_ROW_PX = 9;
 const PADDING_PX = 5;
+/** The room that the label of a leader change needs. Where there is less, only its tooltip names the node. */
+const LEADER_LABEL_PERCENT = 10;
 
 export const MARKER_SYMBOLS = { expired: "!", broken: "×", holder_died: "†", leader_changed: "" };
 
@@ -73,13 +75,15 @@ function renderItem(item, lane, range, active) {
     <div class=${classes.filter(Boolean).join(" ")} id=${item === active ? itemId(item) : nothing} data-key=${item.key}
       role="img" aria-label=${describeItem(item)} .style=${`left: ${left}%; top: ${getTop(item, lane)}px; ${width}`}
     >${item.isMarker ? MARKER_SYMBOLS[item.kind] : barLabel(item)}</div>
-    ${item.kind === "leader_changed" ? leaderLabel(item, left) : nothing}
+    ${item.kind === "leader_changed" ? leaderLabel(item, left, lane, range) : nothing}
   `;
 }
 
-function leaderLabel({ node }, left) {
+function leaderLabel(item, left, { items }, range) {
   const side = left < 50 ? "after" : "before";
-  return html`<span class="marker-label ${side}" .style=${`left: ${left}%`}>node ${node}</span>`;
+  const neighbour = items[items.indexOf(item) + (side === "after" ? 1 : -1)];
+  if (neighbour && Math.abs(toPercent(neighbour.start, range) - left) < LEADER_LABEL_PERCENT) return nothing;
+  return html`<span class="marker-label ${side}" .style=${`left: ${left}%`}>node ${item.node}</span>`;
 }
 
 function barLabel(bar) {

@@ -37,7 +37,7 @@ export function timelineCard(scope) {
   const history = pollTimeline(scope);
   const timeline = retain(`timeline ${buildQuery(scope)}`, () => new TimelineController());
   timeline.now = history.data?.now_ms ?? 0;
-  const content = whenLoaded(history, (data) => renderTimeline(data, timeline, scope));
+  const content = whenLoaded(history, (data) => renderTimeline(data, timeline, scope, history.isStale));
   return card(
     "timeline",
     "Timeline",
@@ -50,7 +50,7 @@ function getLaneLimit() {
   return Math.min(MAX_LANES, Math.max(1, Math.round(Number(getParam("lanes"))) || DEFAULT_LANES));
 }
 
-function renderTimeline(data, timeline, scope) {
+function renderTimeline(data, timeline, scope, isStale) {
   const range = getRange(data.now_ms);
   // The server ranks names by how eventful they are. That order keeps changing, so sort them to keep them in place.
   const pinned = scope.path ? 1 : 0;
@@ -91,7 +91,7 @@ function renderTimeline(data, timeline, scope) {
       )}
       ${data.lanes.length ? nothing : emptyState("No holds or waits are recorded for this time range.")}
     </div>
-    ${footer(data, range, folds.length > 0)}
+    ${footer(data, range, folds.length > 0, isStale)}
   `;
 }
 
@@ -111,7 +111,7 @@ function describeHistory({ history_start_ms, notable_start_ms }) {
   return `${complete}; long holds, long waits and losses go back to ${formatTime(notable_start_ms)}.`;
 }
 
-function footer(data, range, hasFolds) {
+function footer(data, range, hasFolds, isStale) {
   const { history_start_ms, notable_start_ms, more_lanes } = data;
   const isPartlyRetained = Math.max(notable_start_ms, range.start) < history_start_ms;
   const hasDeaths = data.markers.some((marker) => getOutcome(marker) === "holder_died");
@@ -135,7 +135,7 @@ function footer(data, range, hasFolds) {
       ${isPartlyRetained ? html`<li><i class="incomplete"></i>brief holds and waits are missing</li>` : nothing}
     </ul>
     <p class="timeline-note">
-      ${formatTime(range.start)} to ${range.isLive ? "now" : formatTime(range.end)}, local time.
+      ${formatTime(range.start)} to ${range.isLive && !isStale ? "now" : formatTime(range.end)}, local time.
       ${describeHistory(data)}
       ${more_lanes ? `Only the ${limit} most eventful names are shown.` : nothing}
       ${more_lanes && limit < MAX_LANES ? moreLink : nothing}
