@@ -10,6 +10,7 @@ export function showDialog({ id, title, content, action, isRequired = false, sub
   const dialog = Object.assign(document.createElement("dialog"), { id });
   dialog.setAttribute("aria-labelledby", `${id}-title`);
   const state = { isPending: false, isInDoubt: false, error: "" };
+  const close = () => dialog.close();
   const onSubmit = async (event) => {
     event.preventDefault();
     if (state.isPending) return;
@@ -18,7 +19,7 @@ export function showDialog({ id, title, content, action, isRequired = false, sub
     try {
       await submit(fields);
       update({ isPending: false });
-      dialog.close();
+      close();
     } catch (error) {
       update({ isPending: false, isInDoubt: state.isInDoubt || Boolean(error.isIndefinite), error: error.message });
       focused.focus();
@@ -26,7 +27,7 @@ export function showDialog({ id, title, content, action, isRequired = false, sub
   };
   const update = (changes) => {
     const { isPending, isInDoubt, error } = Object.assign(state, changes);
-    const dismiss = html`<button type="button" @click=${() => dialog.close()}>${isInDoubt ? "Close" : "Cancel"}</button>`;
+    const dismiss = html`<button type="button" @click=${close}>${isInDoubt ? "Close" : "Cancel"}</button>`;
     const doubt = isInDoubt && !isRequired ? "The request may have taken effect, or still may." : nothing;
     const form = html`
       <form @submit=${onSubmit}>

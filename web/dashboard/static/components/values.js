@@ -11,7 +11,8 @@ export function lockLink(lock, params = {}) {
 }
 
 export function namespacePrefix({ namespace }) {
-  return !namespace || namespace === "default" ? nothing : html`<span class="muted">${escapeInvisible(namespace)}: </span>`;
+  if (!namespace || namespace === "default") return nothing;
+  return html`<span class="muted">${escapeInvisible(namespace)}: </span>`;
 }
 
 /** Link to a name's page, and say whether it is a path or a plain name, since the two can look alike. */

@@ -124,7 +124,8 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }, ca
     pins.length > 0 && `Pinned by ${pins.map(escapeInvisible).join(", ")}, so its leases do not expire.`,
     closed_for > 0 &&
       `Unavailable for another ${formatDuration(closed_for)} because of a lock delay or a restore.`,
-    lapsed && `${escapeInvisible(lapsed.holder)} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
+    lapsed &&
+      `${escapeInvisible(lapsed.holder)} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
   ];
   const isFree = !holders.total && !waiters.total && !closed_for && !mark;
   const isKnown = Boolean(isUsed || lapsed || pins.length || semaphore || register_version || rate_limit);

@@ -7,7 +7,14 @@ import { claimKey, HELD_FOR, HOLDER, MODE, NAME } from "../components/lease-colu
 import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
 import { lockLink, message } from "../components/values.js";
-import { escapeInvisible, formatCount, formatDuration, formatNumber, formatOutcome, formatTime } from "../lib/format.js";
+import {
+  escapeInvisible,
+  formatCount,
+  formatDuration,
+  formatNumber,
+  formatOutcome,
+  formatTime,
+} from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { getParam } from "../lib/router.js";
 import { buildQuery, lockKey, pageUrl } from "../lib/urls.js";

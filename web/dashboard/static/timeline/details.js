@@ -13,15 +13,17 @@ const MIN_UNEXPLAINED_MS = 100;
 
 const LOSS_VERBS = { expired: "expired", broken: "was broken", holder_died: "ended when its holder died" };
 
+const formatMs = (durationMs) => formatDuration(durationMs / 1000);
+
 /** Summarize an item in one sentence. */
 export function describeItem(item) {
   if (item.kind === "leader_changed") return `Node ${item.node} became the leader`;
-  const name = formatPath(item.path);
-  if (item.isMarker) return `The lease of ${escapeInvisible(item.holder)} on ${name} ${LOSS_VERBS[item.kind]}`;
-  const duration = formatDuration((item.end - item.start) / 1000);
+  const [holder, name] = [escapeInvisible(item.holder), formatPath(item.path)];
+  if (item.isMarker) return `The lease of ${holder} on ${name} ${LOSS_VERBS[item.kind]}`;
+  const duration = formatMs(item.end - item.start);
   const isOpen = item.end_ms === null;
-  if (item.kind === "hold") return `${escapeInvisible(item.holder)} ${isOpen ? "has held" : "held"} ${name} for ${duration}`;
-  return `${escapeInvisible(item.holder)} ${isOpen ? "has waited" : "waited"} ${duration} for ${name}`;
+  if (item.kind === "hold") return `${holder} ${isOpen ? "has held" : "held"} ${name} for ${duration}`;
+  return `${holder} ${isOpen ? "has waited" : "waited"} ${duration} for ${name}`;
 }
 
 /** Return the URL with more information about an item. */
@@ -65,14 +67,16 @@ export function renderDetails(item, range, timeline) {
 function unexplainedNote(durationMs, canShowMore) {
   const cause = canShowMore ? "a hold that is not in view" : "a lock delay, or a hold that is omitted or forgotten";
   return html`
-    <p class="unexplained"><b>${formatDuration(durationMs / 1000)} unexplained.</b> The cause may be ${cause}.</p>
+    <p class="unexplained"><b>${formatMs(durationMs)} unexplained.</b> The cause may be ${cause}.</p>
   `;
 }
 
 function listHolds(holds) {
   if (!holds.length) return null;
   const renderHold = ({ hold, durationMs }) => html`
-    <div><bdi>${escapeInvisible(hold.holder)}</bdi> on <bdi>${formatPath(hold.path)}</bdi>, ${formatDuration(durationMs / 1000)}</div>
+    <div>
+      <bdi>${escapeInvisible(hold.holder)}</bdi> on <bdi>${formatPath(hold.path)}</bdi>, ${formatMs(durationMs)}
+    </div>
   `;
   const rest = holds.length - MAX_HOLDERS_LISTED;
   return [...holds.slice(0, MAX_HOLDERS_LISTED).map(renderHold), rest > 0 ? `and ${rest} more` : nothing];
