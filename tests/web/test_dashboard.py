@@ -129,6 +129,7 @@ def wait_for_column(page: Page, expected: list[str]) -> None:
 def test_a_condition_is_shown_with_its_remedy(page: Page, visit: Visit, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("lessor.core.diagnostics.capacity.DISK_FULL_BYTES", 1 << 62)
     visit()
+    page.click("#conditions summary")
     page.wait_for("#conditions", "fault", "the disk of node 1 has", "free some space")
     page.wait_for("#status", "1 fault", "leader: node 1")
 
@@ -361,13 +362,16 @@ def test_a_past_wait_is_traced_through_the_waiter_ahead_of_it(page: Page, visit:
         page.press("ArrowLeft")
         page.wait_for(".tooltip", "r waited 40 s")
 
-    with stub_api(page, "timeline", history), stub_api(page, "timeline?namespace", history | {"lanes": lanes[:1]}):
+    with (
+        stub_api(page, "timeline", history),
+        stub_api(page, "timeline?namespace=default&path", history | {"lanes": lanes[:1]}),
+    ):
         visit(f"lock?path=a-warehouse&{urlencode(FIXED_RANGE)}")
         page.box(".track .bar")
         select_the_report()
         page.wait_for(".tooltip", "e on a-warehouse, 10 s", "30 s unexplained", "Show all names during this wait")
         page.press("Enter")
-        wait_for_query(page, **{"from": START_MS + 16_000, "to": START_MS + 64_000, "lanes": 100})
+        wait_for_query(page, **{"from": START_MS + 16_000, "to": START_MS + 64_000, "lanes": 100}, namespace="default")
         page.wait_for(".timeline", "orders")
         select_the_report()
         assert page.texts(".tooltip dd div") == ["b on orders, 30 s", "e on a-warehouse, 10 s"]
@@ -484,7 +488,7 @@ def test_the_panels_of_the_overview_change_together(page: Page, visit: Visit) ->
             if (isHeld) await new Promise((resolve) => (window.release = resolve));
             if (!window.isArmed || !url.startsWith("api/overview")) return original(url, options);
             const json = async () => (window.isSent = true) && { held: 4162, waiting: 0, oldest: [], queues: [] };
-            return { ok: true, json };
+            return { ok: true, headers: new Headers(), json };
         };
     }"""
     with page.preload(hold_back):
@@ -497,6 +501,33 @@ def test_the_panels_of_the_overview_change_together(page: Page, visit: Visit) ->
         assert "4,162" not in page.text("#totals")
         page.evaluate("release()")
         page.wait_for("#totals", "4,162")
+
+
+@pytest.mark.deep
+def test_a_lease_that_has_outlasted_an_outage_has_one_age(page: Page, visit: Visit, connect: Connect) -> None:
+    """The lease clock stands still in an outage, so the timeline has the lease begin earlier than its `held_for`."""
+    client = connect("veteran")
+    client.acquire("aged")
+    hold = make_interval("hold", "v", "write", 220, 0, "") | {"claim": client.describe("aged")[0].claim, "end_ms": None}
+    with stub_api(page, "timeline", KNOWN_HISTORY | {"lanes": [make_lane("aged", hold)], "markers": []}):
+        visit("lock?path=aged")
+        page.box(".track [aria-label='v has held aged for 13 min']")
+        page.wait_for("#availability", "for 13 min")
+        page.wait_for("#holders", "13 min")
+        for href, card in [("./", "#oldest"), ("leases?search=aged", "#list")]:
+            navigate(page, href)
+            page.wait_for(card, "aged", "13 min")
+
+
+@pytest.mark.deep
+def test_a_partial_bucket_has_its_share_in_the_average(page: Page, visit: Visit) -> None:
+    times = {"start_ms": START_MS, "history_start_ms": START_MS + 1_400_000, "step": 720}
+    times |= dict.fromkeys(("end_ms", "now_ms"), START_MS + 2_160_000)
+    series = {key: [None] * 3 for key in ("wait_mean", "wait_max", "losses")}
+    series |= {"time_ms": [START_MS + 720_000 * index for index in range(3)], "grants_per_second": [None, 40, 5]}
+    with stub_api(page, "activity", times | series):  # 5,200 grants in 760 seconds
+        visit()
+        page.wait_for("#grants", "6.84 on average")
 
 
 # Lists.
@@ -561,7 +592,66 @@ def test_sessions_semaphores_namespaces_and_the_cluster_have_pages(page: Page, v
     page.wait_for("#session", "This session has ended")
 
 
+@pytest.mark.deep
+@pytest.mark.parametrize("kind", ["leases", "semaphores"])
+def test_a_colon_in_a_search_is_part_of_the_name(page: Page, visit: Visit, connect: Connect, kind: str) -> None:
+    client = connect("clerk")
+    for name in ("invoice: 17", "order: 17", "invoice: 18"):
+        client.acquire(lessor.units(name, limit=2))
+    visit(f"{kind}?search=invoice:+17")
+    wait_for_column(page, ["invoice: 17"])
+    other = connect("clerk", "order")
+    for name in ("17th", "19th"):
+        other.acquire(lessor.units(name, limit=2))
+    visit(f"{kind}?search=order:+19")
+    wait_for_column(page, ["order: 19th"])
+    navigate(page, f"{kind}?search=order:+17")  # although there is such a namespace
+    wait_for_column(page, ["order: 17"])
+
+
+@pytest.mark.deep
+def test_links_keep_the_namespace(page: Page, visit: Visit, service: str, connect: Connect) -> None:
+    client = connect("cashier", "store")
+    client.acquire("drawer").release()
+    client.acquire("safe")
+
+    def follow_history_link() -> None:
+        page.click("#history-link a")
+        page.wait_for("#history", "granted", "cashier")
+
+    visit("?namespace=store")
+    page.click("nav a[href='work?namespace=store']")
+    page.type("#search input", "drawer")
+    page.press("Enter")
+    follow_history_link()
+    navigate(page, "leases?search=safe")
+    wait_for_column(page, ["store: safe"])
+    follow_history_link()
+    with run_app(f"{service.replace('tcp:', 'lessor:')}/store") as web:
+        page.open(f"http://{web.address}/leases?search=drawer")
+        follow_history_link()
+        page.open("about:blank")
+
+
 # All pages.
+
+
+@pytest.mark.deep
+def test_spaces_that_a_browser_would_drop_are_escaped(
+    page: Page, visit: Visit, enqueue: Enqueue, connect: Connect
+) -> None:
+    client, name, holder = connect("a  b", "gaps"), r"two\x20\x20spaces", r"a\x20\x20b"
+    for each in ("two  spaces", "two spaces", " two spaces "):
+        client.acquire(each)
+    enqueue(connect("next", "gaps"), "two  spaces")
+    visit("leases?namespace=gaps&state=held")
+    wait_for_column(page, [f"gaps: {name}", "gaps: two spaces", r"gaps: \x20two spaces\x20"])
+    page.click("#list a[href^=lock]")
+    page.wait_for("#why li", holder, name)
+    for card in ("#availability", "#holders", "#history", "#timeline"):
+        page.wait_for(card, holder)
+    page.click("#holders button")
+    page.wait_for("dialog", name, holder)
 
 
 @pytest.mark.deep
@@ -668,6 +758,10 @@ def test_a_names_page_fetches_only_its_latest_events_and_then_follows_it(
         client.acquire("busy-name", holder="latecomer")
         page.wait_for("#history", "granted", "latecomer", "released", "regular")
         assert (page.evaluate("streamed"), len(page.texts("#history tbody tr"))) == (1, 200)
+        page.click("#older")
+        page.wait_until("document.querySelectorAll('#history tbody tr').length > 200")
+        assert page.texts("#history td:nth-child(2)") == ["granted", *["released", "granted"] * 150]
+        page.wait_until("!document.querySelector('#older')")
     navigate(page, "lock?path=quiet-name")
     page.wait_for("#history", "released", "early", "granted", "early")
 
@@ -735,9 +829,24 @@ def test_conditions_do_not_move_the_page_and_charts_have_axes(page: Page, visit:
     condition = {"level": "fault", "cause": "it is empty", "remedy": "run `lessor init` once"}
     with stub_api(page, "nodes", {"healthy": True, "leader": 1, "nodes": [], "conditions": [condition]}):
         visit()
+        page.wait_for("#conditions", "it is empty")
+        assert page.box("#totals")["y"] == top
+        page.click("#conditions summary")
         assert "`" not in page.wait_for("#conditions", "run lessor init once")
         assert page.texts("#conditions code") == ["lessor init"]
-        assert page.box("#totals")["y"] == top
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("width", [400, 1_300])
+def test_the_overview_names_the_leader_and_its_conditions_cover_nothing(page: Page, visit: Visit, width: int) -> None:
+    condition = {"level": "warning", "cause": "the disk is slow " * 20, "remedy": "replace it"}
+    with stub_api(page, "nodes", {"healthy": True, "leader": 3, "nodes": [], "conditions": [condition] * 3}):
+        visit(width=width)
+        page.wait_for("#totals", "Leader: node 3")
+        assert page.box("#conditions")["height"] < 50
+        page.click("#conditions summary")
+        assert page.box("#conditions")["bottom"] <= page.box("#totals")["top"]
+        assert page.evaluate("document.documentElement.scrollWidth <= document.documentElement.clientWidth")
 
 
 @pytest.mark.deep
@@ -817,3 +926,30 @@ def test_marks_are_counted_listed_and_cleared(page: Page, visit: Visit, connect:
     page.wait_for("#availability", "The lock is free.")
     navigate(page, "lock?namespace=marked&path=api")
     page.wait_for("#availability", "Rate limit: 1 unit used")
+
+
+@pytest.mark.deep
+def test_only_a_key_that_may_break_is_offered_to(page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with keyed(tmp_path, 1) as cluster, lessor.connect(cluster.connect_to, key=cluster.key("alice")) as operator:
+        cluster.wait_for_upgrade()
+        key = cluster.make_unknown_key("viewer")
+        operator.allow_key("viewer", key.with_suffix(".pub").read_text().split()[0], right="see", namespace="default")
+        operator.allow_key("viewer", right="manage", namespace="default", under="ours")
+        monkeypatch.setenv("LESSOR_KEY", str(key))
+        for name in ("ours", "theirs"):
+            operator.acquire(name, holder="worker")
+        operator.once("done", keep="1h")(lambda: None)()
+        operator.pin("ours", "nobody")
+        with run_app(cluster.connect_to) as web:
+            until(lambda: web.request("GET", "/api/leases")[0] == 200, "the node accepts the key")
+            page.open(f"http://{web.address}/lock?path=ours")
+            page.box("#holders .break")
+            assert list(operator.about("ours").pins) == ["nobody"], "asking changes nothing"
+            for name, card, text in [("theirs", "#holders", "worker"), ("done", "#availability", "Marked by")]:
+                assert json.loads(web.request("GET", f"/api/rights?path={name}")[2]) == {"may_break": False}
+                page.open(f"http://{web.address}/lock?path={name}")
+                page.wait_for(card, text)
+                page.wait_until("performance.getEntriesByType('resource').some(({ name }) => name.includes('rights'))")
+                page.evaluate("new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))")
+                assert page.texts(".break") == []
+            page.open("about:blank")

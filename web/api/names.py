@@ -1,4 +1,4 @@
-"""The request handler that describes one name."""
+"""The request handlers that describe one name."""
 
 from collections import Counter
 from collections.abc import Container, Iterable
@@ -14,7 +14,7 @@ from ...client.views import Excerpt, LeaseView
 from ...core import limits
 from ...core.bookkeeping import Listing
 from ..clients import ClientPool
-from .cache import Json, TtlCache, accepts_stale
+from .cache import Json, TtlCache, accepts_stale, respond_from
 from .inspection import get_limit
 from .requests import list_name_warnings, parse_target
 from .views import serialize_lease, serialize_name
@@ -41,9 +41,14 @@ class NameApi:
             return body, max(0, body["held"] + body["waiting"] - limits.LIST_PAGE_MAX) * CACHE_TTL_PER_CLAIM_S
 
         if limit and accepts_stale(request):
-            return JSONResponse(await self._cache.get(f"{request.scope['path']}?{request.query_params}", fetch))
+            return await respond_from(self._cache, request, fetch)
         body, _ = await fetch()
         return JSONResponse(body)
+
+    async def get_rights(self, request: Request) -> Response:
+        namespace, path = parse_target(request, self._clients.namespace)
+        async with self._clients.borrow(namespace) as client:
+            return JSONResponse({"may_break": await WaitInspector(client).may_manage(namespace, path or ())})
 
     async def _read(self, namespace: str, path: tuple[str, ...], limit: int | None) -> Json:
         async with self._clients.borrow(namespace) as client:

@@ -1,7 +1,18 @@
 import { request } from "../lib/api.js";
-import { formatCount, formatPath } from "../lib/format.js";
+import { escapeInvisible, formatCount, formatPath } from "../lib/format.js";
+import { poll } from "../lib/poll.js";
+import { lockKey } from "../lib/urls.js";
 import { html } from "../lib/view.js";
-import { cancelButton, showDialog } from "./dialog.js";
+import { showDialog } from "./dialog.js";
+
+/** The nodes count the question as a refusal if the answer is no, and steady refusals raise an alert. */
+const RIGHTS_INTERVAL_MS = 900_000;
+
+/** Return whether to offer to break the leases on a name, or to clear its mark. In doubt, the attempt will tell. */
+export function mayBreak(lock) {
+  const { data, error } = poll(`rights?${lockKey(lock)}`, { intervalMs: RIGHTS_INTERVAL_MS, isOptional: true });
+  return data ? data.may_break : error !== null;
+}
 
 /** Ask for a reason, and break the lease. The token guarantees that a later holder is never affected. */
 export function showBreakDialog(lease, { otherHolders, waiters, onBroken }) {
@@ -10,12 +21,12 @@ export function showBreakDialog(lease, { otherHolders, waiters, onBroken }) {
     title: `Break the lease on ${lease.resources.map(({ path }) => formatPath(path)).join(", ")}?`,
     content: html`
       <p>
-        <b><bdi>${lease.holder}</bdi></b> holds it with token ${lease.token} and may still be working.
+        <b><bdi>${escapeInvisible(lease.holder)}</bdi></b> holds it with token ${lease.token} and may still be working.
         ${describeEffect(otherHolders, waiters)}
       </p>
       <label>Reason (sent to the holder) <input name="reason" maxlength="500" autocomplete="off" required></label>
     `,
-    buttons: html`${cancelButton}<button class="danger">Break lease</button>`,
+    action: { text: "Break lease", style: "danger" },
     async submit({ reason }) {
       await requestBreak(lease.token, reason);
       await onBroken(lease);

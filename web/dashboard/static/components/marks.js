@@ -1,18 +1,18 @@
 // Marks: names, or units of a rate limit, that stay taken until a set time although nobody holds them.
-import { formatCount, formatDuration, formatPath } from "../lib/format.js";
+import { escapeInvisible, formatCount, formatDuration, formatPath } from "../lib/format.js";
 import { poll, refreshAll } from "../lib/poll.js";
 import { getParam, urlWith } from "../lib/router.js";
 import { buildQuery } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 import { requestBreak } from "./break-dialog.js";
-import { cancelButton, showDialog } from "./dialog.js";
+import { showDialog } from "./dialog.js";
 import { card, whenLoaded } from "./panel.js";
 import { table } from "./table.js";
 import { lockLink } from "./values.js";
 
 const COLUMNS = [
   { title: "Name", cell: (mark) => lockLink(mark) },
-  { title: "Set by", cell: (mark) => mark.holder },
+  { title: "Set by", cell: (mark) => escapeInvisible(mark.holder) },
   { title: "Units", type: "number", cell: (mark) => mark.units ?? nothing },
   { title: "Age", type: "number", cell: (mark) => formatDuration(mark.set_ago) },
   { title: "Ends in", type: "number", cell: (mark) => formatDuration(mark.ends_in) },
@@ -31,12 +31,12 @@ export function marksPage() {
   return { title: "Marks", section: "leases", content };
 }
 
-export function markVerdict(mark) {
+export function markVerdict(mark, canClear) {
   return html`
-    <p class="verdict">Marked by <bdi>${mark.holder}</bdi> ${formatDuration(mark.set_ago)} ago.</p>
+    <p class="verdict">Marked by <bdi>${escapeInvisible(mark.holder)}</bdi> ${formatDuration(mark.set_ago)} ago.</p>
     <p>
       Nobody holds the name, but it stays taken for another ${formatDuration(mark.ends_in)}.
-      <button class="break" @click=${() => showClearDialog(mark)}>Clear…</button>
+      ${canClear ? html`<button class="break" @click=${() => showClearDialog(mark)}>Clear…</button>` : nothing}
     </p>
   `;
 }
@@ -54,7 +54,7 @@ function showClearDialog({ path, token }) {
       <p>The work that it stands for can then run again.</p>
       <label>Reason <input name="reason" maxlength="500" autocomplete="off" required></label>
     `,
-    buttons: html`${cancelButton}<button class="danger">Clear mark</button>`,
+    action: { text: "Clear mark", style: "danger" },
     async submit({ reason }) {
       await requestBreak(token, reason);
       refreshAll();

@@ -1,9 +1,11 @@
 // The verdict on a name that nobody holds. Any name can be locked, so a mistyped one would otherwise look free.
+import { escapeInvisible } from "../lib/format.js";
 import { possiblePaths } from "../lib/paths.js";
 import { poll } from "../lib/poll.js";
 import { buildQuery, lockKey } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 import { MAX_LANES, MAX_SPAN_MS } from "../timeline/range.js";
+import { pollParentSpreads, shardVerdict } from "../work/shards.js";
 import { emptyState } from "./panel.js";
 import { describedLockLink } from "./values.js";
 
@@ -24,7 +26,10 @@ const isHeld = (lane) => lane.intervals.some(({ kind, end_ms }) => kind === "hol
  */
 export function unheldVerdict(lock, isKnown, mayBeWork) {
   const history = isKnown ? null : pollHistory(lock);
-  if (history && !history.data && !history.error) return emptyState("Loading…");
+  const spreads = pollParentSpreads(lock);
+  if ([history, ...spreads].some((each) => each && !each.data && !each.error)) return emptyState("Loading…");
+  const shard = shardVerdict(lock, spreads);
+  if (shard) return shard;
   const verdict =
     isKnown || history.data?.lanes.some(isUsed)
       ? html`<p class="verdict">The lock is free.</p>`
@@ -43,7 +48,7 @@ function namespaceNote(name) {
   if (!data || data.namespaces.some(({ created, claims }) => created || claims)) return nothing;
   return html`
     <p>
-      The namespace <b><bdi>${name}</bdi></b> has not been created, and nothing is held in it.
+      The namespace <b><bdi>${escapeInvisible(name)}</bdi></b> has not been created, and nothing is held in it.
       <a href="namespaces">See all namespaces</a>.
     </p>
   `;

@@ -2,16 +2,20 @@
 
 const TIMEOUT_MS = 30_000;
 
-/** Accept the server's cached responses, which spares the nodes, but never let the browser reuse its own. */
-const GET_OPTIONS = { headers: { "Cache-Control": "max-stale" }, cache: "no-store" };
+/**
+ * Accept the server's cached responses, which spares the nodes, but never let the browser reuse its own.
+ * A read must not wait out an outage, because it would take up one of the browser's six connections meanwhile.
+ */
+const GET_OPTIONS = { headers: { "Cache-Control": "max-stale", "Lessor-Fail-Fast": "1" }, cache: "no-store" };
 
 let handleUnauthorized = () => {};
 
 export class ApiError extends Error {
-  /** `status` is the HTTP status, or 0 if there was no response. */
-  constructor(message, status) {
+  /** `status` is the HTTP status, or 0 if there was no response. `isIndefinite` means that it may yet take effect. */
+  constructor(message, status, isIndefinite) {
     super(message);
     this.status = status;
+    this.isIndefinite = isIndefinite;
   }
 }
 
@@ -20,17 +24,23 @@ export function onUnauthorized(callback) {
 }
 
 /** Return the parsed response, or throw an ApiError. Uses POST if there is a body. */
-export async function request(url, { body, signal } = {}) {
+export async function request(url, options) {
+  return (await requestWithAge(url, options)).data;
+}
+
+/** Like `request`, but return the `data` along with the `ageMs` that it had reached in the server's cache. */
+export async function requestWithAge(url, { body, signal, priority = body ? "high" : "low" } = {}) {
   const options = body ? { method: "POST", body: JSON.stringify(body) } : GET_OPTIONS;
   const signals = [AbortSignal.timeout(TIMEOUT_MS), signal].filter(Boolean);
   let response;
   try {
-    response = await fetch(url, { ...options, signal: AbortSignal.any(signals) });
+    response = await fetch(url, { ...options, priority, signal: AbortSignal.any(signals) });
   } catch {
-    throw new ApiError("cannot reach lessor web", 0);
+    throw new ApiError("cannot reach lessor web", 0, true);
   }
   if (response.status === 401) handleUnauthorized();
   const result = await response.json().catch(() => null); // a proxy's error page is not JSON
-  if (response.ok && result) return result;
-  throw new ApiError(result?.error ?? `unexpected response with status ${response.status}`, response.status);
+  if (response.ok && result) return { data: result, ageMs: 1000 * Number(response.headers.get("Age")) };
+  const message = result?.error ?? `unexpected response with status ${response.status}`;
+  throw new ApiError(message, response.status, result?.indefinite ?? true);
 }

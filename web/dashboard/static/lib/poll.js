@@ -1,5 +1,5 @@
 // Keeps API responses up to date for as long as a view uses them and the tab is visible.
-import { request } from "./api.js";
+import { requestWithAge } from "./api.js";
 import { redraw, retain } from "./view.js";
 
 const ROUND_INTERVAL_MS = 1500;
@@ -7,9 +7,13 @@ const ROUND_INTERVAL_MS = 1500;
 const ROUND_WAIT_MS = 1000;
 /** The pause between requests while the URL keeps changing, as it does when the user types or drags. */
 const THROTTLE_MS = 200;
+/** How late a refresh may be before its data counts as stale. */
+const GRACE_MS = 3000;
+const RETRY_MS = 3000;
+const STALE_CHECK_INTERVAL_MS = 250;
 
 const pollers = new Set();
-let isClusterDown = false;
+let outage = { isServerDown: false, isClusterDown: false };
 
 /**
  * Poll `api/${path}`, and return an object with the latest `data` and `error`. Both are null at first.
@@ -28,14 +32,27 @@ export function refreshAll() {
   for (const poller of pollers) poller.refresh();
 }
 
+export function isLoggedOut() {
+  return [...pollers].some(({ error }) => error?.status === 401);
+}
+
 /** Return the error of a request that the page needs, if one was refused for lack of a right. */
 export function findMissingRight() {
   return [...pollers].find(({ error, isOptional }) => !isOptional && error?.status === 403)?.error;
 }
 
-/** Requests take many seconds to time out during an outage, so mark their data as stale without waiting for that. */
-export function setClusterDown(isDown) {
-  isClusterDown = isDown;
+/** Mark all data as stale by the poller of the cluster's `health`, without waiting for each request to fail. */
+export function noteHealth(health) {
+  const isServerDown = health.error !== null || health.isUnanswered;
+  outage = { isServerDown, isClusterDown: isServerDown || health.data?.healthy === false };
+}
+
+export function isClusterDown() {
+  return outage.isClusterDown;
+}
+
+function isOutage(error) {
+  return error !== null && (error.status === 0 || error.status >= 500);
 }
 
 class Poller {
@@ -47,6 +64,7 @@ class Poller {
   #path = null;
   #dataPath = null;
   #isBusy = false;
+  #askedAt = null;
   #timer = null;
   #controller = new AbortController();
 
@@ -58,7 +76,17 @@ class Poller {
   }
 
   get isStale() {
-    return this.error !== null || (this.#needsLeader && isClusterDown);
+    return this.error !== null || this.#isOld || (this.#needsLeader ? outage.isClusterDown : outage.isServerDown);
+  }
+
+  /** Data also gets old while the tab is hidden or the computer sleeps, when no request is overdue. */
+  get #isOld() {
+    const intervalMs = this.#intervalMs ?? ROUND_INTERVAL_MS + ROUND_WAIT_MS;
+    return this.updatedAt !== null && Date.now() - this.updatedAt > intervalMs + GRACE_MS;
+  }
+
+  get isUnanswered() {
+    return this.#askedAt !== null && Date.now() - this.#askedAt > GRACE_MS;
   }
 
   get isDueInRound() {
@@ -85,11 +113,10 @@ class Poller {
     this.#controller.abort();
     const { signal } = (this.#controller = new AbortController());
     const path = this.#path;
+    const priority = this.#needsLeader ? "low" : "high"; // the health gets the next free connection
     this.#isBusy = true;
-    const response = await request(`api/${path}`, { signal }).then(
-      (data) => ({ data }),
-      (error) => ({ error }),
-    );
+    this.#askedAt ??= Date.now();
+    const response = await requestWithAge(`api/${path}`, { signal, priority }).catch((error) => ({ error }));
     return () => {
       if (signal.aborted) return;
       this.#store(path, response);
@@ -98,21 +125,26 @@ class Poller {
     };
   }
 
-  #store(path, { data, error = null }) {
+  #store(path, { data, ageMs, error = null }) {
     this.error = error;
+    this.#askedAt = null;
     if (!error) {
-      [this.data, this.#dataPath, this.updatedAt] = [data, path, Date.now()];
+      [this.data, this.#dataPath, this.updatedAt] = [data, path, Date.now() - ageMs];
       return;
     }
     // During an outage, the last known state is still useful. It is not if it answered a different query.
-    const isOutage = error.status === 0 || error.status >= 500;
-    if (!isOutage || path !== this.#dataPath) this.data = null;
+    if (!isOutage(error) || path !== this.#dataPath) this.data = null;
   }
 
   #scheduleNext(loadedPath) {
     this.#isBusy = false;
     if (loadedPath !== this.#path) this.refresh();
-    else if (this.#intervalMs !== null) this.#timer = setTimeout(() => this.refresh(), this.#intervalMs - THROTTLE_MS);
+    else if (this.#intervalMs !== null) this.#timer = setTimeout(() => this.refresh(), this.#pauseMs - THROTTLE_MS);
+  }
+
+  /** What an outage has interrupted is tried again soon, however rarely it is read otherwise. */
+  get #pauseMs() {
+    return isOutage(this.error) ? Math.min(this.#intervalMs, RETRY_MS) : this.#intervalMs;
   }
 
   dispose() {
@@ -131,5 +163,18 @@ async function refreshInRounds() {
   }
 }
 
+/** Redraw only if something has turned stale, because a page with a large timeline takes a while to draw. */
+function redrawWhenStale() {
+  let previous = "";
+  const check = () => {
+    const current = [...pollers].map((poller) => [poller.isStale, poller.isUnanswered]).join();
+    if (current !== previous) redraw();
+    previous = current;
+  };
+  setInterval(check, STALE_CHECK_INTERVAL_MS);
+  document.addEventListener("visibilitychange", check);
+}
+
 document.addEventListener("visibilitychange", refreshAll);
+redrawWhenStale();
 refreshInRounds();

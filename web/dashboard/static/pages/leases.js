@@ -9,6 +9,9 @@ import { possiblePaths } from "../lib/paths.js";
 import { getParam } from "../lib/router.js";
 import { parseSearch } from "../lib/search.js";
 import { html, nothing } from "../lib/view.js";
+import { pollPresent, takeAgesFrom } from "../timeline/ages.js";
+
+const MAX_LINKED_NAMESPACES = 3;
 
 const MODES = [
   ["write", "Write (exclusive)"],
@@ -23,10 +26,11 @@ const STATES = [
 
 export function leasesPage() {
   if (getParam("marks")) return marksPage();
+  takeAgesFrom(pollPresent({ namespace: getParam("namespace") }));
   const list = pagedList({
     noun: "lease",
     filters: [
-      nameFilter("Search names and holders"),
+      nameFilter("leases", "Search names and holders"),
       textFilter("holder", "Exact holder"),
       namespaceFilter(),
       selectFilter("mode", "Mode", "All modes", MODES),
@@ -36,14 +40,21 @@ export function leasesPage() {
     defaultSort: "claim",
     key: claimKey,
     empty: "No leases are held, and nobody is waiting.",
+    footer: historyLink,
   });
-  return listPage("Leases", "Everything that is held or waited for right now.", html`${list}${historyLink()}`);
+  return listPage("Leases", "Everything that is held or waited for right now.", list);
 }
 
 /** A search finds only current leases, but a name that is free now may still have a history. */
-function historyLink() {
-  const { namespace = getParam("namespace") || "default", name } = parseSearch();
-  if (!name) return nothing;
-  const links = possiblePaths(name).map((path) => describedLockLink({ namespace, path }));
+function historyLink(leases) {
+  const { whole, split } = parseSearch();
+  if (!whole) return nothing;
+  // Without a filter or a lease of that name, the link names no namespace, and so opens the server's own.
+  const found = new Set(leases.filter(({ name }) => [name, `/${name}`].includes(whole)).map((row) => row.namespace));
+  const namespaces = found.size ? [...found].slice(0, MAX_LINKED_NAMESPACES) : [getParam("namespace")];
+  const names = [...namespaces.map((namespace) => ({ namespace, name: whole })), ...(split?.name ? [split] : [])];
+  const links = names.flatMap(({ namespace, name }) =>
+    possiblePaths(name).map((path) => describedLockLink({ namespace, path })),
+  );
   return html`<p id="history-link" class="total">For past leases, open ${join(links, " or ")}.</p>`;
 }

@@ -1,6 +1,6 @@
 // The page of one name: its work, availability, holders, waiters and history. Leases can be broken only here.
 import { blockerChain } from "../components/blockers.js";
-import { showBreakDialog } from "../components/break-dialog.js";
+import { mayBreak, showBreakDialog } from "../components/break-dialog.js";
 import { activityCharts } from "../components/charts.js";
 import { claimKey, DATA, describePool, EXPIRY, HELD_FOR, HOLDER, TOKEN } from "../components/lease-columns.js";
 import { describeRateLimit, markVerdict } from "../components/marks.js";
@@ -10,6 +10,7 @@ import { unheldVerdict } from "../components/unheld.js";
 import { fillLevel, lockLink, modeBadge } from "../components/values.js";
 import { followEvents } from "../lib/events.js";
 import {
+  escapeInvisible,
   formatCount,
   formatDuration,
   formatMode,
@@ -19,12 +20,13 @@ import {
   formatTime,
 } from "../lib/format.js";
 import { pathsEqual, pathsOverlap } from "../lib/paths.js";
-import { poll, refreshAll } from "../lib/poll.js";
+import { isClusterDown, poll, refreshAll } from "../lib/poll.js";
 import { getAllParams, getParam, urlWith } from "../lib/router.js";
 import { lockKey, pageUrl } from "../lib/urls.js";
 import { html, nothing, redraw, retain } from "../lib/view.js";
+import { getClaimAge } from "../timeline/ages.js";
 import { fixedParams } from "../timeline/range.js";
-import { timelineCard } from "../timeline/timeline.js";
+import { takeAgesFromTimeline, timelineCard } from "../timeline/timeline.js";
 import { mayHaveOmissions, pollWork } from "../work/reading.js";
 import { workVerdicts } from "../work/verdict.js";
 
@@ -35,12 +37,14 @@ export function lockPage() {
   const asked = { namespace: getParam("namespace"), path: getAllParams("path") };
   const details = poll(`name?${lockKey(asked)}&limit=${MAX_ROWS + 1}`); // one of them may be a mark
   const lock = { ...asked, namespace: asked.namespace || details.data?.namespace || "" }; // the server has a default
+  takeAgesFromTimeline(lock);
   const log = followEvents(lockKey(lock));
   const reading = lock.namespace ? pollWork(lock, { isOptional: true }) : null; // "" would mean every namespace
   const isWork = reading?.data?.work.length > 0;
   const evidence = { isUsed: isWork || log.events.length > 0, mayBeWork: !reading || mayHaveOmissions(reading) };
   const notice = retain(`notice ${lockKey(lock)}`, () => ({ text: "" }));
   const { holders, waiters } = groupClaims(details.data, lock);
+  const canBreak = details.data !== null && mayBreak(lock);
   const explained = Math.round(Number(getParam("why"))) || waiters.rows[0]?.claim;
   const explanation = explained
     ? html`<div class="scrolls">${blockerChain(explained, { lock })}</div>`
@@ -48,7 +52,7 @@ export function lockPage() {
   const onBroken = async ({ holder, token }) => {
     refreshAll();
     await details.refresh(); // the dialog stays open until the old holder is gone from the page
-    notice.text = `The lease of ${holder} (token ${token}) was broken at ${formatTime(Date.now())}.`;
+    notice.text = `The lease of ${escapeInvisible(holder)} (token ${token}) was broken at ${formatTime(Date.now())}.`;
     redraw();
   };
   const onBreak = (lease) =>
@@ -56,14 +60,16 @@ export function lockPage() {
   const content = html`
     <header class="page-header">
       <h1 id="name">${formatPath(lock.path)}</h1>
-      <p>in namespace <a href=${pageUrl("leases", { namespace: lock.namespace })}>${lock.namespace}</a></p>
+      <p>
+        in namespace <a href=${pageUrl("leases", { namespace: lock.namespace })}>${escapeInvisible(lock.namespace)}</a>
+      </p>
     </header>
     ${reading ? workVerdicts(reading) : nothing}
     <div class="columns">
       ${card(
         "availability",
         "Availability",
-        whenLoaded(details, (data) => availability(data, holders, waiters, lock, evidence)),
+        whenLoaded(details, (data) => availability(data, holders, waiters, lock, evidence, canBreak)),
       )}
       ${card("why", "Why is it waiting?", explanation)}
     </div>
@@ -73,7 +79,7 @@ export function lockPage() {
       "Holders",
       html`
         <p id="notice" role="status">${notice.text || nothing}</p>
-        ${whenLoaded(details, () => holdersTable(holders, lock, onBreak))}
+        ${whenLoaded(details, () => holdersTable(holders, lock, canBreak ? onBreak : null))}
       `,
     )}
     ${card(
@@ -109,16 +115,17 @@ function findResource(lease, lock) {
   return { namespace: lease.namespace, path, mode, units: count, isElsewhere: !pathsEqual(path, lock.path) };
 }
 
-function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
+function availability(details, holders, waiters, lock, { isUsed, mayBeWork }, canBreak) {
   const { closed_for, lapsed, pins, semaphore, register_version, mark, rate_limit, standbys } = details;
   const notes = [
     rate_limit && describeRateLimit(rate_limit),
     waiters.total > details.throttled.length && `${formatCount(waiters.total, "waiter")} in the queue.`,
     standbys.length > 0 && `${formatCount(standbys.length, "replica")} standing by to plan a spread, which is normal.`,
-    pins.length > 0 && `Pinned by ${pins.join(", ")}, so its leases do not expire.`,
+    pins.length > 0 && `Pinned by ${pins.map(escapeInvisible).join(", ")}, so its leases do not expire.`,
     closed_for > 0 &&
       `Unavailable for another ${formatDuration(closed_for)} because of a lock delay or a restore.`,
-    lapsed && `${lapsed.holder} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
+    lapsed &&
+      `${escapeInvisible(lapsed.holder)} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
   ];
   const isFree = !holders.total && !waiters.total && !closed_for && !mark;
   const isKnown = Boolean(isUsed || lapsed || pins.length || semaphore || register_version || rate_limit);
@@ -126,7 +133,7 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
     ? unheldVerdict(lock, isKnown, mayBeWork)
     : html`<p class="verdict">${holders.total ? describeHolders(holders, lock) : "The lock is not held."}</p>`;
   return html`
-    ${mark ? markVerdict(mark) : verdict}
+    ${mark ? markVerdict(mark, canBreak) : verdict}
     ${semaphore ? html`<p>Units in use: ${fillLevel(semaphore)}</p>` : nothing}
     ${notes.filter(Boolean).map((note) => html`<p>${note}</p>`)}
   `;
@@ -136,9 +143,9 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
 function describeHolders({ rows, total }, lock) {
   const resources = rows.map((lease) => findResource(lease, lock));
   if (total === 1 && rows.length) {
-    const [{ holder, held_for }, resource] = [rows[0], resources[0]];
+    const [{ holder }, resource, age] = [rows[0], resources[0], getClaimAge(rows[0])];
     const place = resource.isElsewhere ? ` on ${formatPath(resource.path)}` : "";
-    return `Held by ${holder} (${formatMode(resource)}${place}) for ${formatDuration(held_for)}.`;
+    return `Held by ${escapeInvisible(holder)} (${formatMode(resource)}${place}) for ${formatDuration(age)}.`;
   }
   const count = formatNumber(total);
   // Leases on the name itself limit the modes of those that were not fetched. Leases on other paths do not.
@@ -185,12 +192,8 @@ function truncationNote(total, { namespace, path }) {
 
 function holdersTable(holders, lock, onBreak) {
   const breakButton = (lease) => html`<button class="break" @click=${() => onBreak(lease)}>Break…</button>`;
-  return claimsTable(
-    [HELD_FOR, EXPIRY, TOKEN, DATA, { title: "", type: "number", cell: breakButton }],
-    holders,
-    lock,
-    "No holders.",
-  );
+  const actions = onBreak ? [{ title: "", type: "number", cell: breakButton }] : [];
+  return claimsTable([HELD_FOR, EXPIRY, TOKEN, DATA, ...actions], holders, lock, "No holders.");
 }
 
 function waitersTable(waiters, lock, explained) {
@@ -211,18 +214,33 @@ function momentLink(time) {
   return html`<a href=${href} title="Show in the timeline" data-in-place @click=${reveal}>${formatTime(time)}</a>`;
 }
 
-function eventsTable({ events, hasGaps, isLoading, isInterrupted }) {
+function olderEvents({ events, hasGaps, hasOlder, isLoading, showOlder }) {
+  if (!events.length) return nothing;
+  if (isLoading) return html`<p class="total">Loading older events…</p>`;
+  if (!hasOlder) return hasGaps ? html`<p class="total">Some events are no longer retained.</p>` : nothing;
+  return html`
+    <p class="total">
+      The latest ${formatCount(events.length, "event")}. <button id="older" @click=${showOlder}>Show older</button>
+    </p>
+  `;
+}
+
+function eventsTable(log) {
+  const { events, hasGaps, isLoading, isInterrupted } = log;
   const columns = [
     { title: "Time", type: "shrink", cell: (event) => (event.time ? momentLink(Date.parse(event.time)) : nothing) },
     { title: "Event", cell: (event) => formatOutcome(event) },
-    { title: "Holder", cell: (event) => event.holder },
+    { title: "Holder", cell: (event) => escapeInvisible(event.holder) },
     TOKEN,
   ];
   const none = hasGaps ? "No events in the retained history." : "No events yet.";
   const empty = isLoading ? "Loading…" : none;
   const content = table({ columns, rows: events, key: (event) => event.revision, empty });
+  const isStale = isInterrupted || isClusterDown(); // a stream whose server hangs reports no error
+  const list = html`<div class="scrolls ${isStale ? "stale" : ""}" tabindex="0">${content}</div>`;
   return html`
-    ${isInterrupted ? html`<p class="stale-note">Not receiving events. Retrying…</p>` : nothing}
-    ${isInterrupted && !events.length ? nothing : html`<div class="scrolls" tabindex="0">${content}</div>`}
+    ${isStale ? html`<p class="stale-note">Not receiving events. Retrying…</p>` : nothing}
+    ${isStale && !events.length ? nothing : list}
+    ${olderEvents(log)}
   `;
 }

@@ -6,14 +6,22 @@ import { findingsTable, pollCluster } from "../components/health.js";
 import { claimKey, HELD_FOR, HOLDER, MODE, NAME } from "../components/lease-columns.js";
 import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
-import { lockLink } from "../components/values.js";
-import { formatCount, formatDuration, formatNumber, formatOutcome, formatTime } from "../lib/format.js";
+import { lockLink, message } from "../components/values.js";
+import {
+  escapeInvisible,
+  formatCount,
+  formatDuration,
+  formatNumber,
+  formatOutcome,
+  formatTime,
+} from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { getParam } from "../lib/router.js";
 import { buildQuery, lockKey, pageUrl } from "../lib/urls.js";
 import { html, nothing, repeat } from "../lib/view.js";
+import { getLongestWait } from "../timeline/ages.js";
 import { describeRange, rangeParams } from "../timeline/range.js";
-import { pollTimeline, timelineCard } from "../timeline/timeline.js";
+import { pollTimeline, takeAgesFromTimeline, timelineCard } from "../timeline/timeline.js";
 import { attentionLink } from "../work/attention.js";
 
 const MAX_ROWS = 10;
@@ -28,12 +36,16 @@ const leasesUrl = (params) => pageUrl("leases", { ...getScope(), ...params });
 
 export function overviewPage() {
   const scope = getScope();
+  takeAgesFromTimeline(scope);
   const overview = poll(`overview?${buildQuery(scope)}`);
   const allWaiters = html`<a href=${leasesUrl({ state: "waiting", sort: "age" })}>All waiters</a>`;
   const allLeases = html`<a href=${leasesUrl({ state: "held", sort: "age" })}>All leases</a>`;
   const content = html`
-    <header class="page-header with-filter"><h1>Overview</h1>${namespaceFilter().control}</header>
-    ${conditionsCard(pollCluster().data?.conditions ?? [])}
+    <header class="page-header with-filter">
+      <h1>Overview</h1>
+      ${conditionsCard(pollCluster())}
+      ${namespaceFilter().control}
+    </header>
     <div class="summary">
       ${card("totals", "Right now", [whenLoaded(overview, totals), attentionLink(scope)])}
       ${activityCharts(scope)}
@@ -53,14 +65,17 @@ export function overviewPage() {
   return { title: "Overview", content };
 }
 
-function conditionsCard(conditions) {
+function conditionsCard(cluster) {
+  const conditions = cluster.data?.conditions ?? [];
   if (!conditions.length) return nothing;
   const findings = conditions.map(({ level, cause, remedy }) => ({ level, text: cause, remedy }));
-  // The card floats above the page, so that nothing moves under the pointer when it comes or goes.
+  // Until it is opened, the card is one line of the header, so it covers nothing, and moves nothing on a wide page.
   return html`
-    <details id="conditions" class="card" open>
-      <summary><b>Needs attention</b> ${formatCount(conditions.length, "condition")}</summary>
-      ${findingsTable(findings)}
+    <details id="conditions" class="card">
+      <summary>
+        <b>Needs attention</b> ${formatCount(conditions.length, "condition")}<span>: ${message(findings[0].text)}</span>
+      </summary>
+      ${whenLoaded(cluster, () => findingsTable(findings))}
       <a href="cluster">See the nodes</a>
     </details>
   `;
@@ -76,6 +91,7 @@ function totals({ held, waiting, marks }) {
       ${marks ? html`<a href=${leasesUrl({ marks: 1 })}><b>${formatNumber(marks)}</b> marked</a>` : nothing}
       <a href="cluster"><b>${nodesUp}</b> nodes up</a>
     </div>
+    <p id="leader" class="muted">${cluster?.healthy ? `Leader: node ${cluster.leader}` : "No leader is confirmed"}</p>
   `;
 }
 
@@ -99,7 +115,7 @@ function longestQueues({ queues }) {
   const columns = [
     { title: "Name", cell: (queue) => lockLink(queue) },
     { title: "Waiting", type: "number", cell: (queue) => formatNumber(queue.waiting) },
-    { title: "Longest wait", type: "number", cell: (queue) => formatDuration(queue.longest) },
+    { title: "Longest wait", type: "number", cell: (queue) => formatDuration(getLongestWait(queue)) },
   ];
   return table({ columns, rows: queues.slice(0, MAX_ROWS), key: lockKey, empty: "No queues." });
 }
@@ -112,7 +128,7 @@ function losses({ markers }) {
     <li>
       <time>${formatTime(loss.time_ms)}</time>
       ${lockLink(loss, rangeParams())}
-      <small><bdi>${loss.holder}</bdi> · ${formatOutcome(loss)}</small>
+      <small><bdi>${escapeInvisible(loss.holder)}</bdi> · ${formatOutcome(loss)}</small>
     </li>
   `;
   const latest = [...byToken.values()].reverse().slice(0, MAX_LOSSES);

@@ -59,13 +59,11 @@ function workList(reading) {
 }
 
 function applyFilters(all) {
-  const { namespace, search } = nameSearchQuery();
-  const [kind, text] = [getParam("kind"), search.toLowerCase()];
+  const matches = (work, text) => work.name.toLowerCase().includes(text.toLowerCase());
+  const { namespace, search } = nameSearchQuery((text) => all.some((work) => matches(work, text)));
+  const kind = getParam("kind");
   return all.filter(
-    (work) =>
-      (!kind || work.kind === kind) &&
-      (!namespace || work.namespace === namespace) &&
-      work.name.toLowerCase().includes(text),
+    (work) => (!kind || work.kind === kind) && (!namespace || work.namespace === namespace) && matches(work, search),
   );
 }
 
@@ -75,8 +73,8 @@ function describeEmptiness(reading) {
 }
 
 function details({ details, remedy, needs_attention }) {
-  if (!needs_attention || !remedy) return details;
-  return html`${details}<small><b>What to do:</b> ${message(remedy)}</small>`;
+  if (!needs_attention || !remedy) return message(details);
+  return html`${message(details)}<small><b>What to do:</b> ${message(remedy)}</small>`;
 }
 
 function glance({ job, spread, limit }, age) {

@@ -1,7 +1,7 @@
 // Draws the lane that stands for folded siblings.
-import { pollActivity } from "../components/charts.js";
+import { countGrants, pollActivity } from "../components/charts.js";
 import { namespacePrefix } from "../components/values.js";
-import { formatCount, formatPath, formatTime } from "../lib/format.js";
+import { escapeInvisible, formatCount, formatPath, formatTime } from "../lib/format.js";
 import { lockUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 import { toggleUrl } from "./folds.js";
@@ -18,7 +18,7 @@ const HEIGHT_PX = { min: 3, max: 18 };
 export function renderFold(fold, range, { isPartial, index }) {
   const { lock, members, isOpen } = fold;
   const activity = isPartial && index < MAX_COUNTED_FOLDS ? pollActivity(lock).data : null;
-  const buckets = activity ? toBuckets(activity) : [];
+  const buckets = activity ? countGrants(activity).filter(({ grants }) => grants) : [];
   const total = buckets.reduce((sum, { grants }) => sum + grants, 0);
   const label = formatPath([...lock.path, "…"]);
   return html`
@@ -39,15 +39,6 @@ function describeSample({ lock, members, isOpen }, grants) {
   return html`${link(formatCount(grants, "grant"))}${isOpen ? ` · ${members.length} shown` : nothing}`;
 }
 
-/** The API gives a rate over the part of each bucket that the history covers. */
-function toBuckets({ time_ms, step, grants_per_second, history_start_ms, now_ms }) {
-  return time_ms.flatMap((time, index) => {
-    const [start, end] = [Math.max(time, history_start_ms), Math.min(time + 1000 * step, now_ms + 1)];
-    const grants = Math.round((grants_per_second[index] * Math.max(1, end - start)) / 1000);
-    return grants ? [{ start, end, grants }] : [];
-  });
-}
-
 function renderBuckets(buckets, range) {
   const peak = Math.max(...buckets.map(({ grants }) => grants));
   return buckets.map((bucket) => {
@@ -58,7 +49,8 @@ function renderBuckets(buckets, range) {
 
 function renderHolds(members, range) {
   const holds = members.flatMap(({ items }) => items);
-  return holds.map((hold) => renderUsage(hold, range, HEIGHT_PX.max, `${hold.holder} on ${formatPath(hold.path)}`));
+  const describe = ({ holder, path }) => `${escapeInvisible(holder)} on ${formatPath(path)}`;
+  return holds.map((hold) => renderUsage(hold, range, HEIGHT_PX.max, describe(hold)));
 }
 
 function renderUsage({ start, end }, range, height, title) {
