@@ -88,6 +88,7 @@ def main() -> None:
         for turn, kind in enumerate([*rates] * options.rounds):
             numbers = range(turn * options.tasks, (turn + 1) * options.tasks)
             rates[kind].append(measure(folder, os.environ | addresses | {"KIND": kind}, numbers))
+            print(f"{kind}: {rates[kind][-1]:.0f} tasks/s", file=sys.stderr, flush=True)
 
     for kind, found in rates.items():
         print(f"{kind:<10}{statistics.median(found):6.0f} tasks/s ({min(found):.0f} to {max(found):.0f})")
