@@ -33,6 +33,20 @@ def paused(cluster: Cluster) -> Iterator[None]:
             cluster.resume(node)
 
 
+def test_the_doctor_does_not_contradict_the_nodes(page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("lessor.web.api.service.DOCTOR_TTL_S", 600)
+    with Cluster(1, processes=True) as cluster, run_app(cluster.endpoints) as web:
+        cluster.kill(1)
+        page.open(f"http://{web.address}/cluster")
+        page.wait_for("#doctor", "fault")
+        cluster.restart(1)
+        both = "['#nodes', '#doctor'].map((card) => document.querySelector(card).textContent)"
+        page.wait_until(f"(window.cards = {both})[0].includes('leader')")
+        assert "not responding" not in page.evaluate("cards[1]")
+        page.wait_for("#doctor", "0 faults")
+        page.open("about:blank")
+
+
 def test_hanging_reads_cannot_hide_an_outage(page: Page) -> None:
     """Reads wait for minutes in this test, so only the news of the outage can free a connection in time."""
     with ThreadPoolExecutor() as executor, Cluster(3, processes=True) as cluster, run_app(cluster.endpoints) as web:

@@ -57,8 +57,10 @@ function namespaceNote(name) {
 function similarNames(lock) {
   const names = findSimilarNames(lock).slice(0, MAX_SIMILAR_NAMES);
   if (!names.length) return nothing;
+  // A link names only the other namespaces.
+  const where = ({ namespace }) => (namespace === "default" && lock.namespace !== namespace ? " in default" : "");
   const renderName = (name) =>
-    html`<li>${describedLockLink(name)}, ${name.isHeld ? html`<b>held</b>` : "not held"}</li>`;
+    html`<li>${describedLockLink(name)}${where(name)}, ${name.isHeld ? html`<b>held</b>` : "not held"}</li>`;
   return html`<div id="similar"><p>Did you mean another lock?</p><ul>${names.map(renderName)}</ul></div>`;
 }
 

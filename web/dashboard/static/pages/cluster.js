@@ -30,7 +30,10 @@ const COLUMNS = [
 ];
 
 export function clusterPage() {
-  const doctor = poll("doctor", { intervalMs: DOCTOR_INTERVAL_MS, needsLeader: false });
+  // Findings from before an outage or a recovery must not be shown beside the nodes as they are now.
+  const { leader, nodes = [] } = pollCluster().data ?? {};
+  const key = `doctor ${leader} ${nodes.map((node) => !node.error)}`;
+  const doctor = poll("doctor", { key, intervalMs: DOCTOR_INTERVAL_MS, needsLeader: false });
   const tally = doctor.data && !doctor.isStale
     ? `${formatCount(doctor.data.faults, "fault")}, ${formatCount(doctor.data.warnings, "warning")}`
     : "";
