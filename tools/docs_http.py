@@ -17,19 +17,8 @@ Row = tuple[str, ...]
 ROOT = Path(__file__).resolve().parents[1]
 REFERENCE, DASHBOARD = "docs/reference/http-reference.md", "docs/internals/dashboard-routes.md"
 
-DASHBOARD_OPERATIONS = {"getOverview", "getTimeline", "getActivity", "getHistory", "getBlockers", "getRights"}
-DASHBOARD_OBJECTS = {
-    "Overview",
-    "Timeline",
-    "Lane",
-    "Interval",
-    "Marker",
-    "Activity",
-    "History",
-    "Blockers",
-    "Blocker",
-    "Rights",
-}
+DASHBOARD_OPERATIONS = {"getOverview", "getTimeline", "getActivity", "getHistory", "getBlockers"}
+DASHBOARD_OBJECTS = {"Overview", "Timeline", "Lane", "Interval", "Marker", "Activity", "History", "Blockers", "Blocker"}
 """These are shaped for the dashboard's panels, so they have a page of their own."""
 
 FIELD_HEADER = ("Field", "Type", "Meaning")

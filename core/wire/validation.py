@@ -46,6 +46,7 @@ from .commands import (
     GetRegister,
     HeldBy,
     KeepAlive,
+    ListBreakable,
     ListClaims,
     ListMarks,
     ListOverlapping,
@@ -201,6 +202,10 @@ def check_operation(operation: Operation) -> None:
             _check_page("", after, limit)
         case Search():
             _check_search(operation)
+        case ListBreakable(tokens):
+            _check_range("the number of tokens", len(tokens), 1, limits.LIST_PAGE_MAX)
+            for token in tokens:
+                _check_number("token", token)
         case ListBlockers(claim):
             _check_number("claim", claim)
         case ReadTimeline(scope, lanes, exclude):

@@ -224,6 +224,7 @@ ROWS = {
     "describe": lambda s, i: c.Describe(NS, LOCK),
     "list overlapping claims": lambda s, i: c.ListOverlapping(NS, LOCK, 0, 100),
     "read claims": lambda s, i: c.ReadClaims(NS, LOCK, (s.last_claim,)),
+    "list breakable leases": lambda s, i: c.ListBreakable((s.lease.token,)),
     "list claims": lambda s, i: c.ListClaims(NS, 0, 100),
     "list records": lambda s, i: c.ListRecords("semaphores", NS, 0, 100),
     "list tombstones": lambda s, i: c.ListTombstones(NS, (), 0),

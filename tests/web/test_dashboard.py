@@ -934,22 +934,26 @@ def test_only_a_key_that_may_break_is_offered_to(page: Page, tmp_path: Path, mon
         cluster.wait_for_upgrade()
         key = cluster.make_unknown_key("viewer")
         operator.allow_key("viewer", key.with_suffix(".pub").read_text().split()[0], right="see", namespace="default")
-        operator.allow_key("viewer", right="manage", namespace="default", under="ours")
         monkeypatch.setenv("LESSOR_KEY", str(key))
-        for name in ("ours", "theirs"):
-            operator.acquire(name, holder="worker")
+        for user in ("42", "43"):
+            operator.acquire(("users", user), holder=f"worker-{user}", ttl="1h")
         operator.once("done", keep="1h")(lambda: None)()
-        operator.pin("ours", "nobody")
         with run_app(cluster.connect_to) as web:
             until(lambda: web.request("GET", "/api/leases")[0] == 200, "the node accepts the key")
-            page.open(f"http://{web.address}/lock?path=ours")
-            page.box("#holders .break")
-            assert list(operator.about("ours").pins) == ["nobody"], "asking changes nothing"
-            for name, card, text in [("theirs", "#holders", "worker"), ("done", "#availability", "Marked by")]:
-                assert json.loads(web.request("GET", f"/api/rights?path={name}")[2]) == {"may_break": False}
+            refusals = cluster.counted("requests_not_allowed")
+
+            def count_offers(name: str, card: str, *texts: str) -> int:
                 page.open(f"http://{web.address}/lock?path={name}")
-                page.wait_for(card, text)
-                page.wait_until("performance.getEntriesByType('resource').some(({ name }) => name.includes('rights'))")
-                page.evaluate("new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))")
-                assert page.texts(".break") == []
+                page.wait_for(card, *texts)  # the buttons come from the same response
+                return len(page.texts(".break"))
+
+            assert count_offers("users", "#holders", "worker-42", "worker-43") == 0
+            assert count_offers("done", "#availability", "Marked by") == 0
+            for path in (("users", "42"), "done"):
+                operator.allow_key("viewer", right="manage", namespace="default", under=path)
+            assert count_offers("users", "#holders", "worker-42", "worker-43") == 1
+            assert "worker-42" in page.texts("#holders tr:has(.break)")[0]
+            assert count_offers("done", "#availability", "Marked by") == 1
             page.open("about:blank")
+            assert cluster.counted("requests_not_allowed") == refusals
+            assert "breakable" not in json.loads(web.request("GET", "/api/name?name=users&limit=9")[2])

@@ -59,7 +59,7 @@ def test_hanging_reads_cannot_hide_an_outage(page: Page) -> None:
         page.wait_for("#outage", "The cluster is unavailable")
         page.wait_for("#live", "Offline")
         assert "healthy" not in page.text("#status")
-        for route in ("leases", "name?name=a", "work?name=a", "rights?name=a"):
+        for route in ("leases", "name?name=a", "work?name=a"):
             status, _, body = web.request("GET", f"/api/{route}", headers={"Lessor-Fail-Fast": "1"})
             assert (status, b"see the state of its nodes" in body) == (504, True)
         cluster.restart(1)

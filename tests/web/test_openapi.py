@@ -27,7 +27,7 @@ def walk(node: Any) -> Iterator[dict[str, Any]]:
 def test_the_spec_has_what_client_generators_need() -> None:
     nodes = list(walk(build_spec()))
     ids = [node["operationId"] for node in nodes if "responses" in node]
-    assert len(set(ids)) == len(ids) == 24
+    assert len(set(ids)) == len(ids) == 23
     for node in nodes:
         assert not isinstance(node.get("type"), list)
         assert node.get("format") == {"integer": "int64", "number": "double"}.get(node.get("type", ""))

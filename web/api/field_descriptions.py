@@ -201,7 +201,6 @@ _BY_OBJECT: Final = {
         "time": "When it happened, in ISO 8601 format, if known.",
         "others": "The other paths of the same claim.",
     },
-    "Rights": {"may_break": "Whether it may break the leases and clear the marks on the name and below it."},
     "History": {
         "events": _PAGE,
         "revision": "On the first page, the revision to pass to `/api/events` as `since` to follow later events.",

@@ -1,4 +1,4 @@
-"""The request handlers that describe one name."""
+"""The request handler that describes one name."""
 
 from collections import Counter
 from collections.abc import Container, Iterable
@@ -37,6 +37,8 @@ class NameApi:
 
         async def fetch() -> tuple[Json, float]:
             body = await self._read(namespace, path or (), limit)
+            if limit and "breakable" in request.query_params:  # only for the dashboard, so it is undocumented
+                body["breakable"] = await self._select_breakable(namespace, body)
             body["warnings"] = list_name_warnings(request.query_params.get("name", ""))
             return body, max(0, body["held"] + body["waiting"] - limits.LIST_PAGE_MAX) * CACHE_TTL_PER_CLAIM_S
 
@@ -45,10 +47,10 @@ class NameApi:
         body, _ = await fetch()
         return JSONResponse(body)
 
-    async def get_rights(self, request: Request) -> Response:
-        namespace, path = parse_target(request, self._clients.namespace)
+    async def _select_breakable(self, namespace: str, body: Json) -> tuple[int, ...]:
+        tokens = [item["token"] for item in (body["mark"], *body["leases"]) if item and item["token"]]
         async with self._clients.borrow(namespace) as client:
-            return JSONResponse({"may_break": await WaitInspector(client).may_manage(namespace, path or ())})
+            return await WaitInspector(client).select_breakable(tokens)
 
     async def _read(self, namespace: str, path: tuple[str, ...], limit: int | None) -> Json:
         async with self._clients.borrow(namespace) as client:

@@ -338,7 +338,6 @@ SCHEMAS: Final[dict[str, Schema]] = {
         cause=_nullable(STRING),
     ),
     "History": _object(events=_array(_ref("Event")), revision=INTEGER, next=_nullable(INTEGER), has_gaps=BOOLEAN),
-    "Rights": _object(may_break=BOOLEAN),
     "Released": _object(released=BOOLEAN),
     "Broken": _object(broken=BOOLEAN),
     "Ready": _object(ready=BOOLEAN),
@@ -643,14 +642,6 @@ def build_spec() -> Schema:
                         ("limit", _count(limits.EVENT_PAGE_MAX, DEFAULT_EVENTS), "The maximum number of events."),
                         ("cursor", REVISION, "The `next` value of the previous page."),
                     ),
-                )
-            },
-            "/api/rights": {
-                "get": _operation(
-                    "getRights",
-                    "Get what the server's key may do with a name.",
-                    "Rights",
-                    query=(NAMESPACE_PARAM, NAME_PARAM, PATH_PARAM),
                 )
             },
             "/api/claims/{claim}/blockers": {

@@ -259,6 +259,8 @@ orphaned unresponsive_since_ms windows_ms queues verifier
 251 ListOverlapping namespace path after limit
 252 ReadClaims namespace path numbers
 253 ClaimNumbers holders waiters held waiting cursor
+254 ListBreakable tokens
+255 Breakable tokens
 """
 """Codes used on disk and on the wire. Lines may be added, but a released code never changes its meaning."""
 

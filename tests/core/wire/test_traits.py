@@ -32,7 +32,7 @@ FORMATS = {
     9: {44: 13, 45: 2, 47: 5, 224: 5, 225: 5},
     10: {176: 5, 177: 4, 202: 6, 203: 6, 204: 4, 212: 11},
     11: {248: 1, 249: 1},
-    12: {219: 4, 251: 4, 252: 3},
+    12: {219: 4, 251: 4, 252: 3, 254: 1},
 }  # fmt: skip
 """The codes that each state version added or extended, with their field counts. A released version never changes."""
 

@@ -28,6 +28,7 @@ OPERATIONS: list[tuple[Any, Right | None]] = [
     *((item, None) for item in (c.ReadRegisters("", (), True, 0), c.ListTombstones("", (), 0))),
     (c.Withdraw((1,)), None),  # reaches only the client's own requests
     (c.BindSession(7), HOLD),
+    (c.ListBreakable((1,)), None),  # omits what the key may not break; see test_breakable.py
     *((item, SEE) for item in (c.ListOverlapping(*AT, 0, 9), c.ReadClaims(*AT, (1,)))),
     (c.ReportDeaths((bytes(16),)), None),  # skips what belongs to other keys; see test_deaths.py
     (c.RenewMany((1,), 30_000, 2, 0), None),  # skips what the key may not hold; see test_renew_many.py

@@ -1,18 +1,7 @@
 import { request } from "../lib/api.js";
 import { escapeInvisible, formatCount, formatPath } from "../lib/format.js";
-import { poll } from "../lib/poll.js";
-import { lockKey } from "../lib/urls.js";
 import { html } from "../lib/view.js";
 import { showDialog } from "./dialog.js";
-
-/** The nodes count the question as a refusal if the answer is no, and steady refusals raise an alert. */
-const RIGHTS_INTERVAL_MS = 900_000;
-
-/** Return whether to offer to break the leases on a name, or to clear its mark. In doubt, the attempt will tell. */
-export function mayBreak(lock) {
-  const { data, error } = poll(`rights?${lockKey(lock)}`, { intervalMs: RIGHTS_INTERVAL_MS, isOptional: true });
-  return data ? data.may_break : error !== null;
-}
 
 /** Ask for a reason, and break the lease. The token guarantees that a later holder is never affected. */
 export function showBreakDialog(lease, { otherHolders, waiters, onBroken }) {

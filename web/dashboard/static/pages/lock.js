@@ -1,6 +1,6 @@
 // The page of one name: its work, availability, holders, waiters and history. Leases can be broken only here.
 import { blockerChain } from "../components/blockers.js";
-import { mayBreak, showBreakDialog } from "../components/break-dialog.js";
+import { showBreakDialog } from "../components/break-dialog.js";
 import { activityCharts } from "../components/charts.js";
 import { claimKey, DATA, describePool, EXPIRY, HELD_FOR, HOLDER, TOKEN } from "../components/lease-columns.js";
 import { describeRateLimit, markVerdict } from "../components/marks.js";
@@ -35,7 +35,7 @@ const EVENT_MARGIN_MS = 30_000;
 
 export function lockPage() {
   const asked = { namespace: getParam("namespace"), path: getAllParams("path") };
-  const details = poll(`name?${lockKey(asked)}&limit=${MAX_ROWS + 1}`); // one of them may be a mark
+  const details = poll(`name?${lockKey(asked)}&limit=${MAX_ROWS + 1}&breakable`); // one of them may be a mark
   const lock = { ...asked, namespace: asked.namespace || details.data?.namespace || "" }; // the server has a default
   takeAgesFromTimeline(lock);
   const log = followEvents(lockKey(lock));
@@ -44,7 +44,6 @@ export function lockPage() {
   const evidence = { isUsed: isWork || log.events.length > 0, mayBeWork: !reading || mayHaveOmissions(reading) };
   const notice = retain(`notice ${lockKey(lock)}`, () => ({ text: "" }));
   const { holders, waiters } = groupClaims(details.data, lock);
-  const canBreak = details.data !== null && mayBreak(lock);
   const explained = Math.round(Number(getParam("why"))) || waiters.rows[0]?.claim;
   const explanation = explained
     ? html`<div class="scrolls">${blockerChain(explained, { lock })}</div>`
@@ -69,7 +68,7 @@ export function lockPage() {
       ${card(
         "availability",
         "Availability",
-        whenLoaded(details, (data) => availability(data, holders, waiters, lock, evidence, canBreak)),
+        whenLoaded(details, (data) => availability(data, holders, waiters, lock, evidence)),
       )}
       ${card("why", "Why is it waiting?", explanation)}
     </div>
@@ -79,7 +78,7 @@ export function lockPage() {
       "Holders",
       html`
         <p id="notice" role="status">${notice.text || nothing}</p>
-        ${whenLoaded(details, () => holdersTable(holders, lock, canBreak ? onBreak : null))}
+        ${whenLoaded(details, (data) => holdersTable(data, holders, lock, onBreak))}
       `,
     )}
     ${card(
@@ -115,7 +114,7 @@ function findResource(lease, lock) {
   return { namespace: lease.namespace, path, mode, units: count, isElsewhere: !pathsEqual(path, lock.path) };
 }
 
-function availability(details, holders, waiters, lock, { isUsed, mayBeWork }, canBreak) {
+function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
   const { closed_for, lapsed, pins, semaphore, register_version, mark, rate_limit, standbys } = details;
   const notes = [
     rate_limit && describeRateLimit(rate_limit),
@@ -133,7 +132,7 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }, ca
     ? unheldVerdict(lock, isKnown, mayBeWork)
     : html`<p class="verdict">${holders.total ? describeHolders(holders, lock) : "The lock is not held."}</p>`;
   return html`
-    ${mark ? markVerdict(mark, canBreak) : verdict}
+    ${mark ? markVerdict(mark, mayBreak(details, mark)) : verdict}
     ${semaphore ? html`<p>Units in use: ${fillLevel(semaphore)}</p>` : nothing}
     ${notes.filter(Boolean).map((note) => html`<p>${note}</p>`)}
   `;
@@ -190,9 +189,15 @@ function truncationNote(total, { namespace, path }) {
   return html`<p class="total">The first ${MAX_ROWS} of ${formatNumber(total)}. <a href=${href}>See all</a></p>`;
 }
 
-function holdersTable(holders, lock, onBreak) {
+/** The server lists every token if the cluster cannot say, and an older server omits the list. */
+function mayBreak({ breakable }, { token }) {
+  return breakable?.includes(token) ?? true;
+}
+
+function holdersTable(details, holders, lock, onBreak) {
   const breakButton = (lease) => html`<button class="break" @click=${() => onBreak(lease)}>Break…</button>`;
-  const actions = onBreak ? [{ title: "", type: "number", cell: breakButton }] : [];
+  const cell = (lease) => (mayBreak(details, lease) ? breakButton(lease) : nothing);
+  const actions = holders.rows.some((lease) => mayBreak(details, lease)) ? [{ title: "", type: "number", cell }] : [];
   return claimsTable([HELD_FOR, EXPIRY, TOKEN, DATA, ...actions], holders, lock, "No holders.");
 }
 
