@@ -3,6 +3,7 @@
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from lessor.client.sansio.spread import failing, shards
 from lessor.client.sync.recipes import job_recorder
 from lessor.web.work import monitor
 
+from ..support.keyed import keyed
 from ..support.nodes import running_node
 from ..support.waiting import until
 from .browser import Page, navigate, stub_api
@@ -251,3 +253,29 @@ def test_the_cluster_page_has_the_doctors_warnings_about_work(page: Page, web: W
         run_job(client, "report", "100ms", lambda: 1 / 0)
     page.open(f"http://{web.address}/cluster")
     assert "0 warnings" not in page.wait_for("#doctor", "the job 'report' in namespace 'default' is overdue")
+
+
+def test_a_refused_hint_is_not_requested_again(page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The page of a shard asks about its spread. Repeated refusals would fire an alert."""
+    record = """{
+        const original = fetch;
+        window.urls = [];
+        window.fetch = (url, options) => urls.push(url) && original(url, options);
+    }"""
+    count_parent = "urls.filter((url) => /^api.work.*path=feeds$/.test(url)).length"
+    count_own = "urls.filter((url) => /^api.work.*path=a$/.test(url)).length"
+    with keyed(tmp_path, 1) as cluster, lessor.connect(cluster.connect_to, key=cluster.key("alice")) as operator:
+        cluster.wait_for_upgrade()
+        key = cluster.make_unknown_key("narrow")
+        public = key.with_suffix(".pub").read_text().split()[0]
+        operator.allow_key("narrow", public, right="see", namespace="default", under=("feeds", "shards"))
+        monkeypatch.setenv("LESSOR_KEY", str(key))
+        with run_app(cluster.connect_to) as web, page.preload(record):
+            until(lambda: web.request("GET", "/api/leases")[0] == 200, "the node accepts the key")
+            page.open(f"http://{web.address}/lock?path=feeds&path=shards&path=a")
+            page.wait_for("#availability", "It has no holders")
+            parent, own = page.evaluate(count_parent), page.evaluate(count_own)
+            page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
+            page.wait_until(f"{count_own} >= {own + 2}")
+            assert page.evaluate(count_parent) == parent > 0
+            page.open("about:blank")

@@ -22,6 +22,9 @@ from .requests import parse_location
 FIRST_READING_S: Final = 5.0
 """How long `/api/work` waits if nobody has been watching. A script that asks only once should get an answer."""
 
+REFUSED_HEADER: Final = "Lessor-Refused"
+"""Tells the dashboard to stop asking for a name whose work the key may not see, because refusals fire an alert."""
+
 NO_PROMETHEUS: Final = "/metrics needs the package prometheus-client; install lessor with the extra `web`\n"
 
 
@@ -29,13 +32,14 @@ class WorkApi:
     def __init__(self, clients: ClientPool) -> None:
         self.monitor = WorkMonitor(clients)
         self._clients = clients
-        self._names: TtlCache[Latest] = TtlCache()
+        self._names: TtlCache[tuple[Latest, bool]] = TtlCache()
 
     async def list_work(self, request: Request) -> Response:
         namespace, path = parse_location(request, self._clients.namespace)
         check_operation(Describe(namespace or DEFAULT_NAMESPACE, path))  # or a typo would look like an empty list
+        was_refused = False
         if path:
-            latest = await self._get_name(namespace, path, may_be_stale=accepts_stale(request))
+            latest, was_refused = await self._get_name(namespace, path, may_be_stale=accepts_stale(request))
         else:
             latest = await self.monitor.request_and_wait(FIRST_READING_S)
             if latest.error is not None:
@@ -46,7 +50,8 @@ class WorkApi:
             async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
                 await Inspector(client).marks_below(namespace, (), 1)
         return JSONResponse(
-            {"work": list(map(_serialize, work)), "complete": not gaps, "gaps": gaps, "age": latest.age}
+            {"work": list(map(_serialize, work)), "complete": not gaps, "gaps": gaps, "age": latest.age},
+            headers={REFUSED_HEADER: "1"} if was_refused and not work else None,
         )
 
     async def read_for_doctor(self) -> Reading:
@@ -65,20 +70,22 @@ class WorkApi:
         latest = self.monitor.request()
         return Response(metrics.render(latest.reading, latest.age), media_type=metrics.CONTENT_TYPE)
 
-    async def _get_name(self, namespace: str, path: tuple[str, ...], *, may_be_stale: bool) -> Latest:
-        async def read() -> tuple[Latest, float]:
+    async def _get_name(self, namespace: str, path: tuple[str, ...], *, may_be_stale: bool) -> tuple[Latest, bool]:
+        """Return the reading of one name, and whether the key was refused a part of it."""
+
+        async def read() -> tuple[tuple[Latest, bool], float]:
             began_ms = now_ms()
             async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
                 reader = WorkReader(client, namespace)
                 reading = await reader.read_name(path)
-            return Latest(reading, began_ms), compute_pause(reading, reader.slices_scanned)
+            return (Latest(reading, began_ms), reader.was_refused), compute_pause(reading, reader.slices_scanned)
 
         if not may_be_stale:
             return (await read())[0]
         # Prefer the reading behind the list and the alert, since only a series of readings can prove a shard stuck.
         shared = self.monitor.peek()
         if shared is not None and shared.error is None and _select(shared.reading, namespace, path):
-            return self.monitor.request()
+            return self.monitor.request(), False
         return await self._names.get(repr((namespace, path)), read)
 
 

@@ -39,6 +39,7 @@ export async function requestWithAge(url, { body, signal, priority = body ? "hig
     throw new ApiError("cannot reach lessor web", 0, true);
   }
   if (response.status === 401) handleUnauthorized();
+  if (response.headers.has("Lessor-Refused")) throw new ApiError("the key of lessor web may not see it", 403, false);
   const result = await response.json().catch(() => null); // a proxy's error page is not JSON
   if (response.ok && result) return { data: result, ageMs: 1000 * Number(response.headers.get("Age")) };
   const message = result?.error ?? `unexpected response with status ${response.status}`;

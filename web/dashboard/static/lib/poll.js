@@ -21,6 +21,7 @@ let outage = { isServerDown: false, isClusterDown: false };
  * Pollers without an `intervalMs` of their own refresh together, so that the panels of a page change at once.
  * `needsLeader` is false for a route that still responds while the cluster is unavailable.
  * `isOptional` is true for hints that the page is complete without, and that a restricted key may be refused.
+ * A refused hint is not requested again, because a steady stream of refusals fires an alert.
  */
 export function poll(path, { key = path, intervalMs = null, needsLeader = true, isOptional = false } = {}) {
   const poller = retain(`poll ${key}`, () => new Poller(intervalMs, needsLeader, isOptional));
@@ -63,6 +64,7 @@ class Poller {
   #needsLeader;
   #path = null;
   #dataPath = null;
+  #refusedPath = null;
   #isBusy = false;
   #askedAt = null;
   #timer = null;
@@ -108,7 +110,7 @@ class Poller {
    * A request in progress is abandoned, because its response may predate a change.
    */
   async load() {
-    if (document.hidden || !pollers.has(this)) return () => {};
+    if (document.hidden || !pollers.has(this) || this.#path === this.#refusedPath) return () => {};
     clearTimeout(this.#timer);
     this.#controller.abort();
     const { signal } = (this.#controller = new AbortController());
@@ -128,6 +130,7 @@ class Poller {
   #store(path, { data, ageMs, error = null }) {
     this.error = error;
     this.#askedAt = null;
+    this.#refusedPath = this.isOptional && error?.status === 403 ? path : null;
     if (!error) {
       [this.data, this.#dataPath, this.updatedAt] = [data, path, Date.now() - ageMs];
       return;
