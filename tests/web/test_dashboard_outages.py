@@ -1,17 +1,20 @@
 """The dashboard never shows the past as the present, whether the nodes or `lessor web` stop responding."""
 
+import asyncio
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 
 import pytest
+from starlette.requests import Request
+from starlette.responses import Response
 
 import lessor
 from lessor.testing import Cluster
-from lessor.web.api import inspection
+from lessor.web.api import inspection, outages, service as api_service
 
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
@@ -162,3 +165,26 @@ def test_a_result_that_has_grown_old_in_the_servers_cache_is_marked_as_stale(
         page.wait_for("#live", "Delayed")
         page.wait_for("#totals", "Not updated since")
         page.open("about:blank")
+
+
+def test_a_slow_read_needs_only_the_leader(service: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The server reaches a minority of its endpoints, and the read lasts until the check for an outage has passed."""
+
+    def fail_fast(_: outages.Handler, check: Callable[[], Awaitable[bool]]) -> outages.Handler:
+        checked = asyncio.Event()
+
+        async def note_check() -> bool:
+            if result := await check():
+                checked.set()
+            return result
+
+        async def read(_: Request) -> Response:
+            await checked.wait()
+            return Response()
+
+        return outages.fail_fast(read, note_check)
+
+    monkeypatch.setattr(api_service, "fail_fast", fail_fast)
+    with run_app(f"{service},tcp://{HOST}:{free_port()}") as web:
+        # On a machine that stalls, the leader may miss a check.
+        until(lambda: web.request("GET", "/api/overview", headers={"Lessor-Fail-Fast": "1"})[0] == 200, "a read ends")

@@ -21,13 +21,13 @@ CHECK_INTERVAL_S: Final = 0.25
 Handler = Callable[[Request], Awaitable[Response]]
 
 
-def fail_fast(handler: Handler, is_healthy: Callable[[], Awaitable[bool]]) -> Handler:
-    """Wrap the handler of a read. A slow read goes on for as long as the nodes report a leader with a majority."""
+def fail_fast(handler: Handler, has_leader: Callable[[], Awaitable[bool]]) -> Handler:
+    """Wrap the handler of a read. A slow read goes on for as long as some node reports that it is the leader."""
 
     async def wait_for_outage() -> None:
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            if not await asyncio.shield(is_healthy()):  # other requests share the check
+            if not await asyncio.shield(has_leader()):  # other requests share the check
                 return
 
     async def handle(request: Request) -> Response:
