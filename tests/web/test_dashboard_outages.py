@@ -15,6 +15,7 @@ from starlette.responses import Response
 import lessor
 from lessor.testing import Cluster
 from lessor.web.api import inspection, outages, service as api_service
+from lessor.web.api.cache import TtlCache
 
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
@@ -156,14 +157,20 @@ def test_a_failed_break_can_be_cancelled_only_if_it_had_no_effect(
         page.open("about:blank")
 
 
-def test_a_result_that_has_grown_old_in_the_servers_cache_is_marked_as_stale(
+def test_a_result_that_the_server_reuses_is_dated_but_not_stale(
     page: Page, service: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(inspection, "CACHE_TTL_MIN_S", 600)  # as on a very busy cluster
     with run_app(service) as web:
         page.open(f"http://{web.address}/")
-        page.wait_for("#live", "Delayed")
-        page.wait_for("#totals", "Not updated since")
+        page.wait_for("#totals .as-of", "as of")
+        # Move the clock of the cache, so that the age is beyond any allowance.
+        monkeypatch.setattr(TtlCache, "get_age", lambda *_: 3600)
+        shown = page.text("#totals .as-of")
+        page.wait_until(f"document.querySelector('#totals .as-of').innerText !== {shown!r}")
+        page.wait_for("#live", "Live")
+        page.wait_until("!document.querySelector('.stale, .stale-note')")
+        assert page.evaluate("getComputedStyle(document.querySelector('.as-of')).position") == "absolute"
         page.open("about:blank")
 
 
@@ -188,3 +195,32 @@ def test_a_slow_read_needs_only_the_leader(service: str, monkeypatch: pytest.Mon
     with run_app(f"{service},tcp://{HOST}:{free_port()}") as web:
         # On a machine that stalls, the leader may miss a check.
         until(lambda: web.request("GET", "/api/overview", headers={"Lessor-Fail-Fast": "1"})[0] == 200, "a read ends")
+
+
+def evaluate_with_clock(page: Page, service: str, body: str) -> object:
+    """Run the body of an async function, in which the page's clock shows the variable `now`."""
+    with run_app(service) as web:
+        page.open(f"http://{web.address}/namespaces")
+        page.wait_for("#status", "leader")
+        result = page.evaluate(f"(async () => {{ let now = Date.now(); Date.now = () => now; {body} }})()")
+        page.open("about:blank")
+    return result
+
+
+def test_a_slow_route_has_as_long_as_its_last_request_took(page: Page, service: str) -> None:
+    script = """
+        const { noteHealth, poll } = await import("./static/lib/poll.js");
+        await new Promise((resolve) => {
+            requestAnimationFrame(resolve);
+            window.requestAnimationFrame = () => {}; // a later redraw would dispose of the poller
+        });
+        const original = fetch;
+        window.fetch = async (url, options) => url === "api/slow" ? Response.json({}) : original(url, options);
+        const poller = poll("slow", { intervalMs: 10_000, needsLeader: false });
+        const loading = poller.refresh();
+        now += 4000;
+        await loading;
+        noteHealth({ error: null, isUnanswered: false });
+        return [14_500, 3000].map((ms) => { now += ms; return poller.isStale; });
+    """
+    assert evaluate_with_clock(page, service, script) == [False, True]

@@ -16,7 +16,7 @@ export function emptyState(text) {
 }
 
 /** Render a poller's data with `view`. Data that could not be refreshed stays visible, but is marked as stale. */
-export function whenLoaded({ data, error, isStale, updatedAt }, view) {
+export function whenLoaded({ data, error, isStale, isReused, updatedAt }, view) {
   if (error?.status === 403) return html`<p class="empty error">Not available to this key.</p>`; // a banner says why
   if (!data) return error ? html`<p class="empty error">Not available: ${error.message}</p>` : emptyState("Loading…");
   const note = isStale
@@ -25,6 +25,7 @@ export function whenLoaded({ data, error, isStale, updatedAt }, view) {
   return html`
     ${note}
     <div class=${isStale ? "stale" : nothing}>${view(data)}</div>
+    ${isReused && !isStale ? html`<small class="as-of">as of ${formatTime(updatedAt)}</small>` : nothing}
   `;
 }
 

@@ -59,7 +59,10 @@ function isOutage(error) {
 class Poller {
   data = null;
   error = null;
+  /** When the server read the data, which is earlier than its arrival if it came from the server's cache. */
   updatedAt = null;
+  #arrivedAt = null;
+  #tookMs = 0;
   #intervalMs;
   #needsLeader;
   #path = null;
@@ -81,10 +84,18 @@ class Poller {
     return this.error !== null || this.#isOld || (this.#needsLeader ? outage.isClusterDown : outage.isServerDown);
   }
 
-  /** Data also gets old while the tab is hidden or the computer sleeps, when no request is overdue. */
+  /** Whether the server has reused an old result on purpose, as it does to spare the leader of a busy cluster. */
+  get isReused() {
+    return this.#arrivedAt - this.updatedAt > GRACE_MS;
+  }
+
+  /**
+   * Data also gets old while the tab is hidden or the computer sleeps, when no request is overdue.
+   * The interval begins when a response arrives, and the next request will probably take as long as the last.
+   */
   get #isOld() {
     const intervalMs = this.#intervalMs ?? ROUND_INTERVAL_MS + ROUND_WAIT_MS;
-    return this.updatedAt !== null && Date.now() - this.updatedAt > intervalMs + GRACE_MS;
+    return this.#arrivedAt !== null && Date.now() - this.#arrivedAt > intervalMs + this.#tookMs + GRACE_MS;
   }
 
   get isUnanswered() {
@@ -118,21 +129,24 @@ class Poller {
     const priority = this.#needsLeader ? "low" : "high"; // the health gets the next free connection
     this.#isBusy = true;
     this.#askedAt ??= Date.now();
+    const sentAt = Date.now();
     const response = await requestWithAge(`api/${path}`, { signal, priority }).catch((error) => ({ error }));
     return () => {
       if (signal.aborted) return;
-      this.#store(path, response);
+      this.#store(path, response, sentAt);
       redraw();
       this.#timer = setTimeout(() => this.#scheduleNext(path), THROTTLE_MS);
     };
   }
 
-  #store(path, { data, ageMs, error = null }) {
+  #store(path, { data, ageMs, error = null }, sentAt) {
     this.error = error;
     this.#askedAt = null;
     this.#refusedPath = this.isOptional && error?.status === 403 ? path : null;
     if (!error) {
-      [this.data, this.#dataPath, this.updatedAt] = [data, path, Date.now() - ageMs];
+      this.#arrivedAt = Date.now();
+      this.#tookMs = this.#arrivedAt - sentAt;
+      [this.data, this.#dataPath, this.updatedAt] = [data, path, this.#arrivedAt - ageMs];
       return;
     }
     // During an outage, the last known state is still useful. It is not if it answered a different query.
