@@ -2,9 +2,11 @@
 
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlencode
 
 import pytest
 
@@ -279,3 +281,21 @@ def test_a_refused_hint_is_not_requested_again(page: Page, tmp_path: Path, monke
             page.wait_until(f"{count_own} >= {own + 2}")
             assert page.evaluate(count_parent) == parent > 0
             page.open("about:blank")
+
+
+def test_backticks_in_names_and_holders_stay_text(page: Page, web: WebClient, service: str) -> None:
+    text = "a`b`c `lessor x` d"
+    with ThreadPoolExecutor() as executor, lessor.connect(service, holder=text) as client:
+        with suppress(ZeroDivisionError):
+            run_job(client, "job", "100ms", lambda: 1 / 0)
+        for view, selector in [("work", ROWS), ("lock?path=job", ".work-verdict")]:
+            page.open(f"http://{web.address}/{view}")
+            page.wait_for(selector, f"read the log of {text}")
+        page.open(f"http://{web.address}/cluster")
+        page.wait_for("#doctor", "read the log of a`b`c")
+        with lessor.connect(service) as waiter:
+            with client.lock(text):
+                waiting = executor.submit(waiter.acquire, text)
+                page.open(f"http://{web.address}/lock?{urlencode({'path': text})}")
+                page.wait_for("#why li a", text, "holds", text)
+            waiting.result().release()

@@ -7,7 +7,7 @@ import { html, nothing } from "../lib/view.js";
 import { getClaimAge } from "../timeline/ages.js";
 import { describePool, describeSilence } from "./lease-columns.js";
 import { emptyState, whenLoaded } from "./panel.js";
-import { holderLink, join, lockLink, message } from "./values.js";
+import { holderLink, join, lockLink, plainText } from "./values.js";
 
 /** Deeper levels are not indented further, so that a long chain still fits in a narrow card. */
 const MAX_INDENT = 5;
@@ -63,7 +63,7 @@ function renderBlocker(blocker) {
   return html`
     <li class=${reason === "queued" ? nothing : "root-cause"} aria-level=${depth + 1}
       .style=${`--depth: ${Math.min(depth, MAX_INDENT)}`}>
-      <a class="quiet" href=${path ? lockUrl(blocker) : nothing}>${message(text)}</a>
+      <a class="quiet" href=${path ? lockUrl(blocker) : nothing}>${plainText(text)}</a>
       <small>${join(details, " · ")}</small>
     </li>
   `;

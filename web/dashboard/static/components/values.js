@@ -24,14 +24,15 @@ export function join(parts, separator) {
   return parts.map((part, index) => html`${index ? separator : ""}${part}`);
 }
 
-/** Escape the names in a sentence. Its own spaces are single, but it may begin or end with one. */
-function escapeQuoted(text) {
+/** Render a sentence that may contain users' text. Its own spaces are single, but it may begin or end with one. */
+export function plainText(text) {
   return text.replace(/ {2,}/g, escapeInvisible);
 }
 
-/** Render a message from the nodes, in which commands are quoted with backticks. */
+/** Render a message from the nodes, in which lessor's commands are quoted with backticks. Others may be in a name. */
 export function message(text) {
-  return text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : escapeQuoted(part)));
+  const parts = text.split(/(?<![^\s(])`(lessor [^`]+)`(?!\w)/);
+  return parts.map((part, index) => (index % 2 ? html`<code>${part}</code>` : plainText(part)));
 }
 
 /** Render a holder, linked to its session if it has one. */

@@ -2,7 +2,7 @@
 import { namespaceFilter, selectFilter, textFilter } from "../components/filters.js";
 import { listPage, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
-import { fillLevel, lockLink, message } from "../components/values.js";
+import { fillLevel, lockLink, plainText } from "../components/values.js";
 import { formatNumber } from "../lib/format.js";
 import { getParam, urlWith } from "../lib/router.js";
 import { nameSearchQuery } from "../lib/search.js";
@@ -73,8 +73,8 @@ function describeEmptiness(reading) {
 }
 
 function details({ details, remedy, needs_attention }) {
-  if (!needs_attention || !remedy) return message(details);
-  return html`${message(details)}<small><b>What to do:</b> ${message(remedy)}</small>`;
+  if (!needs_attention || !remedy) return plainText(details);
+  return html`${plainText(details)}<small><b>What to do:</b> ${plainText(remedy)}</small>`;
 }
 
 function glance({ job, spread, limit }, age) {

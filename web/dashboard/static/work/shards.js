@@ -1,5 +1,5 @@
 // The shards of a spread that have no owner.
-import { join, lockLink, message } from "../components/values.js";
+import { join, lockLink, plainText } from "../components/values.js";
 import { formatNumber, formatPath } from "../lib/format.js";
 import { pathsEqual } from "../lib/paths.js";
 import { lockUrl } from "../lib/urls.js";
@@ -39,7 +39,7 @@ export function shardVerdict(lock, readings) {
   if (!isNamed && unowned.length > 0 && unowned.length === shards - owned) return null;
   return html`
     <p class="verdict">${isNamed ? "This shard has no owner." : "No replica holds a shard of this name."}</p>
-    <p>The spread ${lockLink(work)} is ${work.state}: ${message(work.details)}.</p>
-    ${work.remedy ? html`<p><b>What to do:</b> ${message(work.remedy)}</p>` : nothing}
+    <p>The spread ${lockLink(work)} is ${work.state}: ${plainText(work.details)}.</p>
+    ${work.remedy ? html`<p><b>What to do:</b> ${plainText(work.remedy)}</p>` : nothing}
   `;
 }

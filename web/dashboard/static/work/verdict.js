@@ -1,6 +1,6 @@
 // The verdict on the work of one name, with which its page begins, as `lessor show` does.
 import { card, whenLoaded } from "../components/panel.js";
-import { message } from "../components/values.js";
+import { message, plainText } from "../components/values.js";
 import { html, nothing } from "../lib/view.js";
 import { describeAge, getAge, readingWarnings } from "./reading.js";
 import { replicasTable } from "./replicas.js";
@@ -27,8 +27,8 @@ function verdict(work, age) {
   const firstStep = job ? "unschedule it" : "stop its replicas";
   return html`
     <div class="work-verdict">
-      <p class="verdict">${stateBadge(work)} ${message(details)}</p>
-      ${remedy ? html`<p><b>What to do:</b> ${message(remedy)}</p>` : nothing}
+      <p class="verdict">${stateBadge(work)} ${plainText(details)}</p>
+      ${remedy ? html`<p><b>What to do:</b> ${plainText(remedy)}</p>` : nothing}
       ${job ? html`${runsTable(job, age)}<p>${describeDeadline(job, age)}</p>` : nothing}
       ${spread ? [unownedShards(work), replicasTable(spread, age)] : nothing}
       ${retire ? html`<p class="retire">To retire it, ${firstStep}, then use: <code>${retire}</code></p>` : nothing}
