@@ -15,11 +15,12 @@ export function pollPresent(scope) {
 }
 
 /** Take the page's ages from a poller of a timeline that ends now. A page calls this before it renders any age. */
-export function takeAgesFrom({ data }) {
+export function takeAgesFrom({ data, updatedAt }) {
+  const nowMs = data?.now_ms + (Date.now() - updatedAt); // the timeline may be ten seconds old
   open = (data?.lanes ?? []).flatMap((lane) =>
     lane.intervals
       .filter(({ end_ms }) => end_ms === null)
-      .map(({ claim, kind, start_ms }) => ({ lane, claim, kind, age: (data.now_ms - start_ms) / 1000 })),
+      .map(({ claim, kind, start_ms }) => ({ lane, claim, kind, age: (nowMs - start_ms) / 1000 })),
   );
 }
 
