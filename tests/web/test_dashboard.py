@@ -211,6 +211,12 @@ def test_a_held_lock_is_found_in_any_spelling_and_never_called_free(page: Page, 
     for text, name in [("staging: report", "staging: report"), ("'users/42'", "/users/42")]:
         navigate(page, f"leases?{urlencode({'search': text})}")
         wait_for_column(page, [name])
+    navigate(page, "leases?search=staging:+report")
+    page.wait_for("#history-link", "staging: report or the plain name staging: report in the namespace staging")
+    navigate(page, "leases?search=invoice:+17")
+    page.wait_for("#history-link", "invoice: 17")
+    assert page.texts("#history-link a") == ["invoice: 17"], "there is no such namespace"
+    navigate(page, "leases?search='users/42'")
     page.wait_for("#history-link", "the path /users/42 or the plain name users/42")
     page.click("#history-link a:last-of-type")
     page.wait_for("#availability", "There is no record of this name.", "the path /users/42, held")

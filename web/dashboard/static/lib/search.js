@@ -12,14 +12,15 @@ export function pollNamespaces() {
 
 /**
  * Return what the page's search text can mean: the `whole` of it is a name, or, if `split` is not null, it is a
- * `namespace` followed by a `name`.
+ * `namespace` that exists, followed by a `name`.
  */
 export function parseSearch() {
   const text = getParam("search").trim();
   const unquote = (name) => name.replace(/^(['"])(.+)\1$/s, "$2");
   const [, namespace, name] = text.match(/^([^'"]+?): +(.*)$/s) ?? [];
   const isAllowed = namespace && ["", namespace].includes(getParam("namespace"));
-  return { whole: unquote(text), split: isAllowed ? { namespace, name: unquote(name) } : null };
+  const exists = pollNamespaces().data?.namespaces.some((row) => row.name === namespace);
+  return { whole: unquote(text), split: isAllowed && exists ? { namespace, name: unquote(name) } : null };
 }
 
 /**
@@ -29,8 +30,7 @@ export function parseSearch() {
 export function nameSearchQuery(hasMatch) {
   const { whole, split } = parseSearch();
   const toSearch = (name) => name.replace(/^\/(?=.)/, ""); // the API matches paths without their leading slash
-  const isNamespace = pollNamespaces().data?.namespaces.some((row) => row.name === split?.namespace);
-  return isNamespace && !hasMatch(toSearch(whole))
+  return split && !hasMatch(toSearch(whole))
     ? { namespace: split.namespace, search: toSearch(split.name) }
     : { search: toSearch(whole) };
 }

@@ -5,6 +5,7 @@ import { pagedList } from "../components/list.js";
 import { marksPage } from "../components/marks.js";
 import { listPage } from "../components/panel.js";
 import { describedLockLink, join } from "../components/values.js";
+import { escapeInvisible } from "../lib/format.js";
 import { possiblePaths } from "../lib/paths.js";
 import { getParam } from "../lib/router.js";
 import { parseSearch } from "../lib/search.js";
@@ -52,9 +53,12 @@ function historyLink(leases) {
   // Without a filter or a lease of that name, the link names no namespace, and so opens the server's own.
   const found = new Set(leases.filter(({ name }) => [name, `/${name}`].includes(whole)).map((row) => row.namespace));
   const namespaces = found.size ? [...found].slice(0, MAX_LINKED_NAMESPACES) : [getParam("namespace")];
-  const names = [...namespaces.map((namespace) => ({ namespace, name: whole })), ...(split?.name ? [split] : [])];
-  const links = names.flatMap(({ namespace, name }) =>
-    possiblePaths(name).map((path) => describedLockLink({ namespace, path })),
-  );
+  const linksTo = (namespace, name) => possiblePaths(name).map((path) => describedLockLink({ namespace, path }));
+  const links = namespaces.flatMap((namespace) => linksTo(namespace, whole));
+  if (split?.name) {
+    // Both readings of the text are printed alike, so say which one this is.
+    const suffix = html` in the namespace <bdi>${escapeInvisible(split.namespace)}</bdi>`;
+    links.push(...linksTo(split.namespace, split.name).map((link) => html`${link}${suffix}`));
+  }
   return html`<p id="history-link" class="total">For past leases, open ${join(links, " or ")}.</p>`;
 }
