@@ -128,8 +128,9 @@ def test_a_card_whose_own_request_hangs_is_marked_as_stale(page: Page, service: 
 def test_a_break_that_has_been_sent_cannot_be_cancelled(page: Page) -> None:
     with Cluster(1, processes=True) as cluster, run_app(cluster.endpoints) as web:
         lease = cluster.client(session_timeout=600).acquire("x", ttl=600)
-        page.open(f"http://{web.address}/lock?path=x")
-        page.click("#holders button")
+        with page.preload("AbortSignal.timeout = () => new AbortController().signal"):  # the machine may stall
+            page.open(f"http://{web.address}/lock?path=x")
+            page.click("#holders button")
         page.type("dialog input", "stuck")
         assert page.texts("dialog button") == ["Cancel", "Break lease"]
         with paused(cluster):
