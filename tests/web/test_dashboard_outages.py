@@ -14,7 +14,8 @@ from starlette.responses import Response
 
 import lessor
 from lessor.testing import Cluster
-from lessor.web.api import inspection, outages, service as api_service
+from lessor.web.api import inspection, outages
+from lessor.web.api import service as api_service
 from lessor.web.api.cache import TtlCache
 
 from ..support.sockets import HOST, free_port
