@@ -8,13 +8,16 @@ const TIMEOUT_MS = 30_000;
  */
 const GET_OPTIONS = { headers: { "Cache-Control": "max-stale", "Lessor-Fail-Fast": "1" }, cache: "no-store" };
 
+const MAY_NOT_SEE = "the key of lessor web may not see it";
+
 let handleUnauthorized = () => {};
 
 export class ApiError extends Error {
   /** `status` is the HTTP status, or 0 if there was no response. `isIndefinite` means that it may yet take effect. */
-  constructor(message, status, isIndefinite) {
+  constructor(message, status, isIndefinite, code = null) {
     super(message);
     this.status = status;
+    this.code = code;
     this.isIndefinite = isIndefinite;
   }
 }
@@ -39,9 +42,9 @@ export async function requestWithAge(url, { body, signal, priority = body ? "hig
     throw new ApiError("cannot reach lessor web", 0, true);
   }
   if (response.status === 401) handleUnauthorized();
-  if (response.headers.has("Lessor-Refused")) throw new ApiError("the key of lessor web may not see it", 403, false);
+  if (response.headers.has("Lessor-Refused")) throw new ApiError(MAY_NOT_SEE, 403, false, "not_allowed");
   const result = await response.json().catch(() => null); // a proxy's error page is not JSON
   if (response.ok && result) return { data: result, ageMs: 1000 * Number(response.headers.get("Age")) };
   const message = result?.error ?? `unexpected response with status ${response.status}`;
-  throw new ApiError(message, response.status, result?.indefinite ?? true);
+  throw new ApiError(message, response.status, result?.indefinite ?? true, result?.code);
 }

@@ -142,7 +142,8 @@ class Poller {
   #store(path, { data, ageMs, error = null }, sentAt) {
     this.error = error;
     this.#askedAt = null;
-    this.#refusedPath = this.isOptional && error?.status === 403 ? path : null;
+    // A key that the nodes reject altogether has the same status, but the page recovers once they accept it.
+    this.#refusedPath = this.isOptional && error?.code === "not_allowed" ? path : null;
     if (!error) {
       this.#arrivedAt = Date.now();
       this.#tookMs = this.#arrivedAt - sentAt;
