@@ -1,17 +1,22 @@
 """The dashboard never shows the past as the present, whether the nodes or `lessor web` stop responding."""
 
+import asyncio
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 
 import pytest
+from starlette.requests import Request
+from starlette.responses import Response
 
 import lessor
 from lessor.testing import Cluster
-from lessor.web.api import inspection
+from lessor.web.api import inspection, outages
+from lessor.web.api import service as api_service
+from lessor.web.api.cache import TtlCache
 
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
@@ -138,8 +143,9 @@ def test_a_card_whose_own_request_hangs_is_marked_as_stale(page: Page, service: 
 def test_a_break_that_has_been_sent_cannot_be_cancelled(page: Page) -> None:
     with Cluster(1, processes=True) as cluster, run_app(cluster.endpoints) as web:
         lease = cluster.client(session_timeout=600).acquire("x", ttl=600)
-        page.open(f"http://{web.address}/lock?path=x")
-        page.click("#holders button")
+        with page.preload("AbortSignal.timeout = () => new AbortController().signal"):  # the machine may stall
+            page.open(f"http://{web.address}/lock?path=x")
+            page.click("#holders button")
         page.type("dialog input", "stuck")
         assert page.texts("dialog button") == ["Cancel", "Break lease"]
         with paused(cluster):
@@ -167,12 +173,81 @@ def test_a_failed_break_can_be_cancelled_only_if_it_had_no_effect(
         page.open("about:blank")
 
 
-def test_a_result_that_has_grown_old_in_the_servers_cache_is_marked_as_stale(
+def test_a_result_that_the_server_reuses_is_dated_but_not_stale(
     page: Page, service: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(inspection, "CACHE_TTL_MIN_S", 600)  # as on a very busy cluster
     with run_app(service) as web:
         page.open(f"http://{web.address}/")
-        page.wait_for("#live", "Delayed")
-        page.wait_for("#totals", "Not updated since")
+        page.wait_for("#totals .as-of", "as of")
+        # Move the clock of the cache, so that the age is beyond any allowance.
+        monkeypatch.setattr(TtlCache, "get_age", lambda *_: 3600)
+        shown = page.text("#totals .as-of")
+        page.wait_until(f"document.querySelector('#totals .as-of').innerText !== {shown!r}")
+        page.wait_for("#live", "Live")
+        page.wait_until("!document.querySelector('.stale, .stale-note')")
+        assert page.evaluate("getComputedStyle(document.querySelector('.as-of')).position") == "absolute"
         page.open("about:blank")
+
+
+def test_a_slow_read_needs_only_the_leader(service: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The server reaches a minority of its endpoints, and the read lasts until the check for an outage has passed."""
+
+    def fail_fast(_: outages.Handler, check: Callable[[], Awaitable[bool]]) -> outages.Handler:
+        checked = asyncio.Event()
+
+        async def note_check() -> bool:
+            if result := await check():
+                checked.set()
+            return result
+
+        async def read(_: Request) -> Response:
+            await checked.wait()
+            return Response()
+
+        return outages.fail_fast(read, note_check)
+
+    monkeypatch.setattr(api_service, "fail_fast", fail_fast)
+    with run_app(f"{service},tcp://{HOST}:{free_port()}") as web:
+        # On a machine that stalls, the leader may miss a check.
+        until(lambda: web.request("GET", "/api/overview", headers={"Lessor-Fail-Fast": "1"})[0] == 200, "a read ends")
+
+
+def evaluate_with_clock(page: Page, service: str, body: str) -> object:
+    """Run the body of an async function, in which the page's clock shows the variable `now`."""
+    with run_app(service) as web:
+        page.open(f"http://{web.address}/namespaces")
+        page.wait_for("#status", "leader")
+        result = page.evaluate(f"(async () => {{ let now = Date.now(); Date.now = () => now; {body} }})()")
+        page.open("about:blank")
+    return result
+
+
+def test_a_slow_route_has_as_long_as_its_last_request_took(page: Page, service: str) -> None:
+    script = """
+        const { noteHealth, poll } = await import("./static/lib/poll.js");
+        await new Promise((resolve) => {
+            requestAnimationFrame(resolve);
+            window.requestAnimationFrame = () => {}; // a later redraw would dispose of the poller
+        });
+        const original = fetch;
+        window.fetch = async (url, options) => url === "api/slow" ? Response.json({}) : original(url, options);
+        const poller = poll("slow", { intervalMs: 10_000, needsLeader: false });
+        const loading = poller.refresh();
+        now += 4000;
+        await loading;
+        noteHealth({ error: null, isUnanswered: false });
+        return [14_500, 3000].map((ms) => { now += ms; return poller.isStale; });
+    """
+    assert evaluate_with_clock(page, service, script) == [False, True]
+
+
+def test_ages_grow_between_readings_of_the_timeline(page: Page, service: str) -> None:
+    """After an outage, the lease clock is behind, so only the timeline knows the age."""
+    script = """
+        const { getClaimAge, takeAgesFrom } = await import("./static/timeline/ages.js");
+        const intervals = [{ claim: 1, kind: "hold", start_ms: 0, end_ms: null }];
+        takeAgesFrom({ data: { now_ms: 60_000, lanes: [{ intervals }] }, updatedAt: now - 7000 });
+        return getClaimAge({ claim: 1, waiting: false, held_for: 20 });
+    """
+    assert evaluate_with_clock(page, service, script) == 67

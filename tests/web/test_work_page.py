@@ -2,8 +2,11 @@
 
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any
+from urllib.parse import urlencode
 
 import pytest
 
@@ -12,6 +15,7 @@ from lessor.client.sansio.spread import failing, shards
 from lessor.client.sync.recipes import job_recorder
 from lessor.web.work import monitor
 
+from ..support.keyed import keyed
 from ..support.nodes import running_node
 from ..support.waiting import until
 from .browser import Page, navigate, stub_api
@@ -251,3 +255,47 @@ def test_the_cluster_page_has_the_doctors_warnings_about_work(page: Page, web: W
         run_job(client, "report", "100ms", lambda: 1 / 0)
     page.open(f"http://{web.address}/cluster")
     assert "0 warnings" not in page.wait_for("#doctor", "the job 'report' in namespace 'default' is overdue")
+
+
+def test_a_refused_hint_is_not_requested_again(page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The page of a shard asks about its spread. Repeated refusals would fire an alert."""
+    record = """{
+        const original = fetch;
+        window.urls = [];
+        window.fetch = (url, options) => urls.push(url) && original(url, options);
+    }"""
+    count_parent = "urls.filter((url) => /^api.work.*path=feeds$/.test(url)).length"
+    count_own = "urls.filter((url) => /^api.work.*path=a$/.test(url)).length"
+    with keyed(tmp_path, 1) as cluster, lessor.connect(cluster.connect_to, key=cluster.key("alice")) as operator:
+        cluster.wait_for_upgrade()
+        key = cluster.make_unknown_key("narrow")
+        public = key.with_suffix(".pub").read_text().split()[0]
+        operator.allow_key("narrow", public, right="see", namespace="default", under=("feeds", "shards"))
+        monkeypatch.setenv("LESSOR_KEY", str(key))
+        with run_app(cluster.connect_to) as web, page.preload(record):
+            until(lambda: web.request("GET", "/api/leases")[0] == 200, "the node accepts the key")
+            page.open(f"http://{web.address}/lock?path=feeds&path=shards&path=a")
+            page.wait_for("#availability", "It has no holders")
+            parent, own = page.evaluate(count_parent), page.evaluate(count_own)
+            page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
+            page.wait_until(f"{count_own} >= {own + 2}")
+            assert page.evaluate(count_parent) == parent > 0
+            page.open("about:blank")
+
+
+def test_backticks_in_names_and_holders_stay_text(page: Page, web: WebClient, service: str) -> None:
+    text = "a`b`c `lessor x` d"
+    with ThreadPoolExecutor() as executor, lessor.connect(service, holder=text) as client:
+        with suppress(ZeroDivisionError):
+            run_job(client, "job", "100ms", lambda: 1 / 0)
+        for view, selector in [("work", ROWS), ("lock?path=job", ".work-verdict")]:
+            page.open(f"http://{web.address}/{view}")
+            page.wait_for(selector, f"read the log of {text}")
+        page.open(f"http://{web.address}/cluster")
+        page.wait_for("#doctor", "read the log of a`b`c")
+        with lessor.connect(service) as waiter:
+            with client.lock(text):
+                waiting = executor.submit(waiter.acquire, text)
+                page.open(f"http://{web.address}/lock?{urlencode({'path': text})}")
+                page.wait_for("#why li a", text, "holds", text)
+            waiting.result().release()

@@ -21,6 +21,7 @@ let outage = { isServerDown: false, isClusterDown: false };
  * Pollers without an `intervalMs` of their own refresh together, so that the panels of a page change at once.
  * `needsLeader` is false for a route that still responds while the cluster is unavailable.
  * `isOptional` is true for hints that the page is complete without, and that a restricted key may be refused.
+ * A refused hint is not requested again, because a steady stream of refusals fires an alert.
  */
 export function poll(path, { key = path, intervalMs = null, needsLeader = true, isOptional = false } = {}) {
   const poller = retain(`poll ${key}`, () => new Poller(intervalMs, needsLeader, isOptional));
@@ -58,11 +59,15 @@ function isOutage(error) {
 class Poller {
   data = null;
   error = null;
+  /** When the server read the data, which is earlier than its arrival if it came from the server's cache. */
   updatedAt = null;
+  #arrivedAt = null;
+  #tookMs = 0;
   #intervalMs;
   #needsLeader;
   #path = null;
   #dataPath = null;
+  #refusedPath = null;
   #isBusy = false;
   #askedAt = null;
   #timer = null;
@@ -79,10 +84,18 @@ class Poller {
     return this.error !== null || this.#isOld || (this.#needsLeader ? outage.isClusterDown : outage.isServerDown);
   }
 
-  /** Data also gets old while the tab is hidden or the computer sleeps, when no request is overdue. */
+  /** Whether the server has reused an old result on purpose, as it does to spare the leader of a busy cluster. */
+  get isReused() {
+    return this.#arrivedAt - this.updatedAt > GRACE_MS;
+  }
+
+  /**
+   * Data also gets old while the tab is hidden or the computer sleeps, when no request is overdue.
+   * The interval begins when a response arrives, and the next request will probably take as long as the last.
+   */
   get #isOld() {
     const intervalMs = this.#intervalMs ?? ROUND_INTERVAL_MS + ROUND_WAIT_MS;
-    return this.updatedAt !== null && Date.now() - this.updatedAt > intervalMs + GRACE_MS;
+    return this.#arrivedAt !== null && Date.now() - this.#arrivedAt > intervalMs + this.#tookMs + GRACE_MS;
   }
 
   get isUnanswered() {
@@ -108,7 +121,7 @@ class Poller {
    * A request in progress is abandoned, because its response may predate a change.
    */
   async load() {
-    if (document.hidden || !pollers.has(this)) return () => {};
+    if (document.hidden || !pollers.has(this) || this.#path === this.#refusedPath) return () => {};
     clearTimeout(this.#timer);
     this.#controller.abort();
     const { signal } = (this.#controller = new AbortController());
@@ -116,20 +129,25 @@ class Poller {
     const priority = this.#needsLeader ? "low" : "high"; // the health gets the next free connection
     this.#isBusy = true;
     this.#askedAt ??= Date.now();
+    const sentAt = Date.now();
     const response = await requestWithAge(`api/${path}`, { signal, priority }).catch((error) => ({ error }));
     return () => {
       if (signal.aborted) return;
-      this.#store(path, response);
+      this.#store(path, response, sentAt);
       redraw();
       this.#timer = setTimeout(() => this.#scheduleNext(path), THROTTLE_MS);
     };
   }
 
-  #store(path, { data, ageMs, error = null }) {
+  #store(path, { data, ageMs, error = null }, sentAt) {
     this.error = error;
     this.#askedAt = null;
+    // A key that the nodes reject altogether has the same status, but the page recovers once they accept it.
+    this.#refusedPath = this.isOptional && error?.code === "not_allowed" ? path : null;
     if (!error) {
-      [this.data, this.#dataPath, this.updatedAt] = [data, path, Date.now() - ageMs];
+      this.#arrivedAt = Date.now();
+      this.#tookMs = this.#arrivedAt - sentAt;
+      [this.data, this.#dataPath, this.updatedAt] = [data, path, this.#arrivedAt - ageMs];
       return;
     }
     // During an outage, the last known state is still useful. It is not if it answered a different query.
