@@ -554,7 +554,7 @@ def build_spec() -> Schema:
                 "parameters": [token],
                 "post": _operation(
                     "renewLease",
-                    "Renew a lease, optionally with a new TTL. Its maximum hold time, if any, caps `expires_in`.",
+                    "Renew a lease. A `ttl` applies only to this renewal. Any maximum hold time caps `expires_in`.",
                     "Renewal",
                     body={"type": "object", "properties": {"ttl": TTL}, "additionalProperties": False},
                 ),
