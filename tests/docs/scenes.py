@@ -97,7 +97,12 @@ def backup(terminal: Terminal) -> Embedded:
 
 
 def stopped_after_a_backup(terminal: Terminal) -> None:
-    backup(terminal).stop()
+    node = server(terminal)
+    with lessor.connect(node.endpoints, "shop") as client:
+        handle = client.once(lambda event: ("webhook", event), keep="3d")(lambda event: None)
+        handle(1), handle(2), client.create_semaphore("seats", 3)
+    run("lessor backup monday.lessor")
+    node.stop()
 
 
 def _restore(terminal: Terminal, old: Embedded) -> None:
