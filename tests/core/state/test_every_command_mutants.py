@@ -38,6 +38,7 @@ pytestmark = pytest.mark.mutants
 LIKELY_SEEDS = {
     "restore_drops_marks": 3,
     "loss_report_ignored": 4,
+    "marked_in_two_steps": 1,
     "postponed_move_lost": 1,
     "elapsed_permit_adjusted": 1,
     "move_beyond_the_budget": 1,
