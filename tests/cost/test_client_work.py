@@ -8,13 +8,16 @@ These calls have no row, because their result depends on the current state of ea
 - a blocking wait inside an event loop, which checks the blocks of that loop's tasks.
 """
 
+import asyncio
 import sys
 import threading
 from collections import Counter
 
 import pytest
 
-from .crowds import KINDS, Row, list_rows, play
+import lessor.aio
+
+from .crowds import KINDS, TTL, Row, list_rows, play
 
 SMALL, LARGE = 20, 200
 GROWTH_MAX = 1.5 * LARGE / SMALL
@@ -111,8 +114,25 @@ def choose_tier(row):
 def test_the_work_of_a_crowd_grows_at_most_linearly(node, row, monkeypatch):
     monkeypatch.setattr("lessor.client.shared.settings._configured", None)  # a crowd configures the default client
     # Tracing makes the loop late. Another thread then visits its leases by the clock, whatever the callers do.
+    # The next test counts such a visit.
     monkeypatch.setattr("lessor.client.aio.late_renewals.LateRenewals.start_if_due", lambda _: None)
     for _ in range(ATTEMPTS):
         if not (excess := find_excess(node.endpoints, row)):
             break
     assert excess == {}
+
+
+def test_a_visit_to_the_leases_of_a_late_loop_grows_at_most_linearly(node, monkeypatch):
+    async def count_visit(size):
+        async with lessor.aio.connect(node.endpoints) as client:
+            await asyncio.gather(*(client.acquire(f"late {size} {number}", ttl=TTL) for number in range(size)))
+            engine, steps = client._connection._engine, Steps()
+            with monkeypatch.context() as patch:
+                patch.setattr(engine.protocol, "wake_at_ms", lambda: 0)
+                with steps:
+                    engine.late_loop_check.check()
+        assert steps.result["lessor.client.aio.late_renewals LateRenewals._is_due"] >= size  # it saw every lease
+        return steps.result.total()
+
+    small, large = (asyncio.run(count_visit(size)) for size in (SMALL, LARGE))
+    assert large <= GROWTH_MAX * small
