@@ -37,6 +37,5 @@ HELP_LINES: Final = {
     "completion": "print a shell completion script",
     "manual": "print or install manual pages; the guides in docs/ are only in the source repository",
     "bench": "measure throughput and latency",
-    "sim": "run the deterministic simulator (needs a source checkout)",
     "chaos": "test a cluster under faults",
 }

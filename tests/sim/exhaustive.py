@@ -293,7 +293,7 @@ DEEP = (
     Bounds(split=True, depth=18),
     Bounds(timers=3, heartbeats=True, depth=14),
 )
-"""Explored by `lessor sim --exhaustive`: seventeen million states in five minutes on one core."""
+"""Explored by `python -m tests.sim --exhaustive`: seventeen million states in five minutes on one core."""
 
 
 @dataclass(frozen=True, slots=True)

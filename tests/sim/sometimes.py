@@ -138,7 +138,7 @@ RARE: Final = (
     "a release refused after an own request",
     "a loss hidden by an ambiguous refusal",
 )
-"""Only a few of 2,000 worlds reach these, so they are not required. `lessor sim --json` still counts them."""
+"""Only a few of 2,000 worlds reach these, so they are not required. `python -m tests.sim --json` still counts them."""
 
 
 def unreached(coverage: Counter[str]) -> list[str]:

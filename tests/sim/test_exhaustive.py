@@ -5,10 +5,10 @@ from unittest import mock
 
 import pytest
 
-from lessor.cli.app import main
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.paxos.proposer import Proposer
 
+from .command import main
 from .exhaustive import DEEP, MUTANT_CASES, QUICK, RESTARTED, MutantCase, explore
 from .mutants.registry import MUTANTS
 from .node_model import Bounds
@@ -57,12 +57,12 @@ def test_reusing_a_ballot_after_a_restart_is_found() -> None:
 
 
 def test_the_command_prints_the_shortest_trace_of_a_known_bug(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["sim", "--exhaustive", "--mutant", "quorum_off_by_one"]) == 1
+    assert main(["--exhaustive", "--mutant", "quorum_off_by_one"]) == 1
     printed = capsys.readouterr().out
     assert "1. node 1 hears nobody and starts an election" in printed
     assert "=> P1: a second value is chosen in slot 1" in printed
 
 
 def test_the_command_finds_nothing_without_a_bug(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["sim", "--exhaustive", "--depth", "3"]) == 0
+    assert main(["--exhaustive", "--depth", "3"]) == 0
     assert capsys.readouterr().out.count("to depth 3") == len(DEEP)

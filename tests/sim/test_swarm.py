@@ -1,4 +1,4 @@
-"""A swarm of simulated worlds (P1 to P16). `lessor sim --for` tries new seeds."""
+"""A swarm of simulated worlds (P1 to P16). `python -m tests.sim --for` tries new seeds."""
 
 import os
 import time

@@ -62,7 +62,7 @@ def node(monkeypatch):
 
 def test_every_command_is_covered():
     separately = {"local", "restore", "hold", "watch", "web"}
-    need_more = {"init", "sim"}  # nodes that wait to join, and a checkout
+    need_more = {"init"}  # nodes that wait to join
     assert {line.split()[0] for line in RUN + REFUSED} | separately | need_more == COMMAND_MODULES.keys()
 
 

@@ -39,4 +39,4 @@ def run_seeds(
 
 def command(seed: int, changes: dict[str, Any] | None = None, mutant: str = "") -> str:
     """Return the command line that reproduces a world."""
-    return shrink.command(seed, changes, mutant).replace("lessor sim", "lessor sim --shells", 1)
+    return shrink.command(seed, changes, mutant).replace(" --seed", " --shells --seed", 1)
