@@ -18,4 +18,4 @@ if notes is None:
 
 # A release's page cannot resolve links into the repository, and it would show each wrapped line as a break.
 notes = re.sub(r"\[([^\]]+)\]\((?!https:)[^)]+\)", r"\1", notes)
-sys.stdout.write(re.sub(r"(?<=\S)\n *(?=[^\s-])", " ", notes).lstrip())
+sys.stdout.write(re.sub(r"(?<=\S)\n *(?=[^\s|-])(?!\d+\. )", " ", notes).lstrip())

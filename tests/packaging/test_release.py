@@ -22,6 +22,7 @@ def test_the_notes_are_those_of_one_release():
     notes = make_notes(f"v{lessor.__version__}").stdout
     assert notes.count("### Highlights") == 1
     assert "](docs/" not in notes
+    assert not re.search(r"\S (\d+\. \*\*|\|---)", notes), "a numbered step or a table was joined to the line before"
 
 
 def test_a_tag_for_another_version_is_refused():
