@@ -5,22 +5,32 @@ the result backend has already been told.
 """
 
 from collections.abc import Callable
-from typing import Any, Self
+from typing import Any, Self, TypeAlias
+
+from celery import Task
+
+Publish: TypeAlias = Callable[..., Any]
+"""Sends one message, given the option `router`."""
 
 
 class Interceptor:
-    """A router that passes the options of its first message to `on_routed`, which may change them or raise."""
+    """A router that passes the options of its first message to `on_routed`, which may change them or raise.
+
+    It does so only inside its block, because nobody would catch the exception later.
+    """
 
     def __init__(self, router: Any, on_routed: Callable[[dict[str, Any]], None]) -> None:
         self._router = router
         self._on_routed: Callable[[dict[str, Any]], None] | None = on_routed
         self.has_routed = False
+        self.send_late: Callable[[Publish], Any] | None = None
+        """Set this if a base class has put off the sending, to be given the message when its time has come."""
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._on_routed = None  # a base class may have put off the sending, and nobody would catch a duplicate
+        self._on_routed = None
 
     def route(self, *args: Any, **kwargs: Any) -> dict[str, Any]:
         routed: dict[str, Any] = self._router.route(*args, **kwargs)
@@ -28,3 +38,26 @@ class Interceptor:
             self.has_routed = True
             self._on_routed(routed)
         return routed
+
+
+class _LastBase(Task):
+    """Comes just before `Task`, where it gets the calls that other base classes have put off, as until a commit."""
+
+    def apply_async(self, *args: Any, **options: Any) -> Any:
+        apply_async, interceptor = super().apply_async, options.get("router")
+        if isinstance(interceptor, Interceptor) and interceptor.send_late is not None:
+            return interceptor.send_late(lambda router: apply_async(*args, **options | {"router": router}))
+        return apply_async(*args, **options)
+
+
+def add_last_base(cls: type, after: type) -> None:
+    """Give a task's class that base, if a class that follows `after` could put off the sending.
+
+    Inheriting it would not do, since Python would then put it ahead of those classes. A metaclass could move it, but
+    would conflict with theirs.
+    """
+    order = cls.__mro__
+    later = [each for each in order[order.index(after) + 1 : order.index(Task)] if "apply_async" in vars(each)]
+    if later and later[-1] is not _LastBase:
+        earlier = [base for base in cls.__bases__ if order.index(base) < order.index(Task)]
+        cls.__bases__ = (*earlier, _LastBase, *cls.__bases__[len(earlier) :])

@@ -1,5 +1,6 @@
 """`Unique` against a real node, with Celery's own tracer and a broker in memory. tests/frameworks has real workers."""
 
+import abc
 import datetime as dt
 import functools
 import re
@@ -665,16 +666,94 @@ def test_a_base_class_does_not_take_a_duplicate_for_a_failure(site):
     assert send(task) == send(task)
 
 
-def test_what_a_later_base_class_puts_off_is_sent_without_a_reservation(site, caplog):
-    class Deferred(celery.Task):
-        def apply_async(self, *args, **options):
-            sends.append(functools.partial(super().apply_async, *args, **options))
+class Deferred(celery.Task):
+    """Puts off the sending, as until a commit."""
 
-    task, sends = site.define(base=type("Base", (Unique, Deferred), {})), []
+    sends: list
+
+    def apply_async(self, *args, **options):
+        self.sends.append(functools.partial(super().apply_async, *args, **options))
+
+
+class DeferringMixin:
+    sends: list
+
+    def apply_async(self, *args, **options):
+        self.sends.append(functools.partial(super().apply_async, *args, **options))
+
+
+class Unrelated(celery.Task):
+    def apply_async(self, *args, **options):
+        return super().apply_async(*args, **options)
+
+
+def combine(*bases):
+    return type("Base", bases, {})
+
+
+@pytest.mark.parametrize(
+    "make_base",
+    [
+        lambda: combine(Deferred, Unique),
+        lambda: combine(Unique, Deferred),
+        lambda: combine(Unique, Deferred, abc.ABC),
+        lambda: combine(Unique, DeferringMixin, celery.Task),
+        lambda: combine(combine(Unique, Deferred), Unrelated),
+        lambda: combine(combine(Unique, Unrelated), Deferred),
+    ],
+)
+def test_a_call_that_a_base_class_puts_off_is_compared_when_it_is_sent(site, caplog, make_base):
+    task = site.define(base=make_base(), sends=[])
     forget_warnings()
-    task.delay("north"), task.delay("north")
-    assert (len({each().id for each in sends}), site.holders()) == (2, [])
-    assert caplog.text.count("list that class before Unique") == 1
+    for store in ["rolled back", "north", "north", "south"]:
+        task.delay(store)
+    assert site.holders() == []
+    first, again, other = [each().id for each in task.sends[1:]]
+    assert (first, site.count(), "not dropped" in caplog.text) == (again, 2, False)
+    assert sorted(site.holders()) == sorted([first, other])
+    site.deliver(), site.deliver()
+    assert (site.runs, site.holders()) == (["north", "south"], [])
+
+
+def test_a_call_that_is_put_off_counts_with_the_arguments_and_headers_of_its_sending(site, monkeypatch):
+    def send_task(*args, **options):
+        return celery.Celery.send_task(site.app, *args, **options | {"headers": {"tenant": tenant}})
+
+    monkeypatch.setattr(site.app, "send_task", send_task)
+    task, stores, ids = site.define(base=combine(Unique, Deferred), sends=[]), ["north"], []
+    task.delay(stores), task.delay(["north"]), task.delay(["north"]), task.delay(["north"])
+    stores.append("south")
+    for tenant, each in zip(["acme", "acme", "globex", "acme"], task.sends, strict=True):  # noqa: B007 - read above
+        ids.append(each().id)
+    assert (len(set(ids)), ids[1]) == (3, ids[3])
+
+
+@pytest.mark.parametrize("options", [{"task_id": "7"}, {"link": celery.signature("other")}])
+def test_an_awaited_call_that_is_put_off_is_always_sent(site, options):
+    task = site.define(base=combine(Unique, Deferred), sends=[])
+    task.delay("north"), task.apply_async(("north",), **options)
+    assert len({each().id for each in task.sends}) == site.count() == 2
+
+
+def test_a_call_whose_result_is_returned_before_its_sending_is_always_sent(site, caplog):
+    class Promising(Deferred):
+        def apply_async(self, *args, **options):
+            super().apply_async(*args, **options)
+            return self.AsyncResult(options["task_id"])
+
+    task = site.define(base=combine(Unique, Promising), sends=[])
+    forget_warnings()
+    promised = [task.delay("north").id for _ in range(2)]
+    assert ([each().id for each in task.sends], site.count()) == (promised, 2)
+    assert caplog.text.count("duplicates of the task export are not dropped") == 1
+
+
+def test_the_base_classes_keep_their_order():
+    class Late:
+        """It follows `Task`, so its attributes must not take effect."""
+
+    bases = [Unique, Deferred, celery.Task, Late]
+    assert [each for each in combine(Unique, Deferred, Late).__mro__ if each in bases] == bases
 
 
 # --- names and mistakes ----------------------------------------------------------------------------------------------
