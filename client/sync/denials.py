@@ -1,14 +1,16 @@
 # Generated from client/aio/denials.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Explains why the service denied a claim that was not allowed to wait."""
 
+import os
 from collections.abc import Sequence
 
+from ...core.text import format_name
 from ...core.wire import causes
 from ...core.wire.commands import Claim, ClaimAny, Describe, ListTombstones, Operation, Validate
 from ...core.wire.resources import Resource
 from ...core.wire.results import ClaimPage, Denied, RecordPage, Result, TombstoneInfo, Valid
 from ..clock import now_ms
-from ..errors import AcquireTimeout, LessorError, make_acquire_timeout
+from ..errors import AcquireTimeout, LessorError, LockMisused, make_acquire_timeout
 from ..resources import format_pool, format_resources
 from ..sansio.causes import NESTING_RULE, describe_relative
 from .admin import AdminClient
@@ -49,6 +51,23 @@ def is_caused_by_restore(client: AdminClient, error: AcquireTimeout, path: tuple
     result = _look_up(client, ListTombstones(client.namespace, path, 0))
     records = result.records if isinstance(result, RecordPage) else ()
     return causes.RESTORED in [record.tombstone.cause for record in records if isinstance(record, TombstoneInfo)]
+
+
+def refuse_skip_below_own_lock(client: AdminClient, path: tuple[str, ...]) -> None:
+    """Raise LockMisused if a skipped job's lock belongs to the `lessor lock` that has started this process.
+
+    Every call would be skipped, on every host, and look like a success. The variables alone prove nothing, because a
+    daemon keeps them after that lease has ended.
+    """
+    if "/".join(path) not in os.environ.get("LESSOR_LOCK_NAME", "").split("\n"):
+        return
+    result = _look_up(client, Describe(client.namespace, path))
+    holders = result.claims if isinstance(result, ClaimPage) else ()
+    if os.environ.get("LESSOR_LOCK_TOKEN") in [str(claim.token) for claim in holders if claim.token]:
+        raise LockMisused(
+            f"the job {format_name(path)} can never run, because the `lessor lock` that has started this process holds "
+            "its lock; lock the name in only one of the two places"
+        )
 
 
 def look_up_relative(client: AdminClient, wanted: Sequence[Resource], path: tuple[str, ...], token: int = 0) -> str:

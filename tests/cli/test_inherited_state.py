@@ -110,6 +110,23 @@ def test_a_script_without_an_interpreter_gets_a_hint(service: str, tmp_path: Pat
     assert "a script must start with an interpreter line" in result.err
 
 
+@pytest.mark.shared_node
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("line", "hint"),
+    [(b"#!/bin/sh\r\n", "Windows line endings"), (b"#! /missing/python -u\n", "interpreter '/missing/python'")],
+)
+def test_a_script_whose_interpreter_is_missing_gets_a_hint(
+    service: str, tmp_path: Path, line: bytes, hint: str
+) -> None:
+    """The kernel says only that there is no such file, although the script exists."""
+    script = tmp_path / "script"
+    script.write_bytes(line)
+    script.chmod(0o755)
+    result = run_process(*lock(service), str(script))
+    assert (result.code, hint in result.err) == (exit_codes.NOT_EXECUTABLE, True)
+
+
 @pytest.mark.deep
 def test_errors_do_not_reach_stdout_if_stderr_is_closed(service: str) -> None:
     result = run_after("os.close(2)", "show", "nobody-holds-it", "--json", "--endpoints", service)

@@ -9,12 +9,20 @@ import time
 
 import pytest
 
+import lessor
+
 from ..support.children import default_signal_handling
 from ..support.processes import process_state
 from ..support.waiting import until
-from .commands import finish
+from .commands import finish, lessor_process
 
 TIMEOUT_S = 0.2
+
+TAKE_TERMINAL = """
+import fcntl, os, sys, termios
+fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+os.execv(sys.argv[1], sys.argv[1:])
+"""
 
 RECEIVER = f"""
 from lessor.cli.commands.lock.signals import FORWARDED, SignalReceiver
@@ -58,3 +66,36 @@ def test_ctrl_c_is_recognized_as_coming_from_the_terminal() -> None:
         assert process.stdout.readline() == "ready\n"
         keyboard.write(b"\x03")
         assert finish(process).out == f"{signal.SIGINT} True\n"
+
+
+@pytest.mark.shared_node
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("script", "is_waiting", "expected"),
+    [
+        ("echo ready; exec cat", False, -signal.SIGINT),
+        ("true", True, -signal.SIGINT),
+        ("trap 'exit 0' INT; echo ready; while :; do sleep 0.1; done", False, 0),
+    ],
+)
+def test_lock_dies_of_the_ctrl_c_that_has_ended_its_work(
+    service: str, client: lessor.Client, script: str, *, is_waiting: bool, expected: int
+) -> None:
+    """Only then does Bash stop its script. After an exit code of 130, it would run the step that follows."""
+    master, child_end = pty.openpty()
+    holders = [client.acquire("x", ttl=600).token] if is_waiting else []
+    with os.fdopen(master, "wb", 0) as keyboard, os.fdopen(child_end) as terminal:
+        process = lessor_process(
+            *("lock", "x", "--endpoints", service, "--ttl", "600", "--", "sh", "-c", script),
+            before=(sys.executable, "-c", TAKE_TERMINAL),
+            stdin=terminal,
+            start_new_session=True,
+        )
+        assert process.stdout is not None
+        if is_waiting:
+            until(lambda: len(client.describe("x")) == 2, "the waiter to be queued")
+        else:
+            assert process.stdout.readline() == "ready\n"
+        keyboard.write(b"\x03")
+        assert finish(process).code == expected
+    assert [view.token for view in client.describe("x")] == holders

@@ -53,12 +53,14 @@ class SignalReceiver:
         mask = {number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN}
         mask.update(_find_signals("SIGCHLD"))
         self._source = _BlockedSignals(mask) if hasattr(signal, "sigtimedwait") else _PipedSignals(mask)
+        self.has_had_ctrl_c = False
 
     def next(self, timeout: float) -> ReceivedSignal | None:
         """Return the next signal, or None after `timeout` seconds."""
         deadline = time.monotonic() + timeout
         while True:
             received = self._source.receive(max(0.0, deadline - time.monotonic()))
+            self.has_had_ctrl_c |= received == ReceivedSignal(signal.SIGINT, from_terminal=True)
             if received is not None or time.monotonic() >= deadline:
                 return received
 

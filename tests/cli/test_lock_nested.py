@@ -1,0 +1,105 @@
+"""A job below a `lessor lock` of its own name can never run, so its skip must not pass for a success."""
+
+import asyncio
+import sys
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+import lessor
+from lessor.cli import exit_codes
+
+from .commands import Run, run_process
+
+pytestmark = pytest.mark.shared_node
+
+Call = Callable[..., object]
+
+
+@pytest.fixture(autouse=True)
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a stalled machine from losing the lookup."""
+    for api in ("aio", "sync"):
+        monkeypatch.setattr(f"lessor.client.{api}.denials.LOOKUP_TIMEOUT_MS", 60_000)
+
+
+@pytest.fixture(params=["blocking", "asyncio"])
+def call_job(request: pytest.FixtureRequest, service: str) -> Call:
+    def call_blocking(name: str, **options: Any) -> object:
+        with lessor.connect(service) as client:
+            return lessor.singleton(name, client=client, **options)(lambda: "ran")()
+
+    async def job() -> str:
+        return "ran"
+
+    async def call_async(name: str, **options: Any) -> object:
+        async with lessor.aio.connect(service) as client:
+            return await lessor.aio.singleton(name, client=client, **options)(job)()
+
+    if request.param == "blocking":
+        return call_blocking
+    return lambda name, **options: asyncio.run(call_async(name, **options))
+
+
+def pose_as_command(monkeypatch: pytest.MonkeyPatch, name: str, token: int) -> None:
+    monkeypatch.setenv("LESSOR_LOCK_NAME", name)
+    monkeypatch.setenv("LESSOR_LOCK_TOKEN", str(token))
+
+
+@pytest.mark.parametrize("options", [{}, {"every": "365d"}, {"every": "365d", "until_success": True, "timeout": 0}])
+def test_a_singleton_is_refused(
+    client: lessor.Client, call_job: Call, monkeypatch: pytest.MonkeyPatch, options: dict[str, Any]
+) -> None:
+    with client.lock_all([lessor.write("other"), lessor.write("report")], ttl=600) as lease:
+        pose_as_command(monkeypatch, "other\nreport", lease.token)
+        with pytest.raises(lessor.LockMisused, match="lessor lock"):
+            call_job("report", **options)
+
+
+def test_a_daemon_that_the_command_has_left_behind_is_skipped_as_usual(
+    client: lessor.Client, call_job: Call, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with client.lock("report", ttl=600) as lease:
+        pose_as_command(monkeypatch, "report", lease.token)
+    with client.lock("report", ttl=600):
+        assert call_job("report") is lessor.SKIPPED
+    assert call_job("report") == "ran"
+
+
+def test_a_job_of_another_name_is_skipped_as_usual(
+    client: lessor.Client, call_job: Call, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with client.lock("beat", ttl=600) as lease, client.lock("report", ttl=600):
+        pose_as_command(monkeypatch, "beat", lease.token)
+        assert call_job("report") is lessor.SKIPPED
+
+
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        ("--timeout 0 -E 0 -q", exit_codes.USAGE),
+        ("--every 365d -E 0 -q", exit_codes.USAGE),
+        ("--timeout 0", exit_codes.NOT_ACQUIRED),
+    ],
+)
+def test_a_nested_command_does_not_exit_with_0(
+    run: Run, service: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, options: str, code: int
+) -> None:
+    with client.lock("report", ttl=600) as lease:
+        pose_as_command(monkeypatch, "report", lease.token)
+        result = run("lock", "report", "--endpoints", service, *options.split(), "--", "true")
+    assert (result.code, "has started this process" in result.err) == (code, code == exit_codes.USAGE)
+
+
+@pytest.mark.slow
+def test_a_crontab_line_around_a_decorated_job_fails(service: str) -> None:
+    program = f"""
+import lessor, lessor.client.sync.denials
+lessor.client.sync.denials.LOOKUP_TIMEOUT_MS = 60_000
+lessor.configure({service!r})
+lessor.singleton("report", every="365d")(lambda: None)()
+"""
+    options = ("--endpoints", service, "--ttl", "600", "--every", "365d", "-E", "0")
+    result = run_process("lock", "report", *options, "--", sys.executable, "-c", program)
+    assert (result.code, "LockMisused" in result.err) == (1, True)
