@@ -108,25 +108,29 @@ class TestConfiguredDirectory:
     """The default client is only created here, so no node starts."""
 
     @pytest.fixture
-    def warnings(self, tmp_path, monkeypatch, caplog):
+    def use(self, tmp_path, monkeypatch):
         monkeypatch.setenv("HOME", str(tmp_path))
         settings._split_variable.cache_clear()
 
-        def use(configured, variable):
+        def configure(configured, variable):
             monkeypatch.setenv("LESSOR_ENDPOINTS", variable)
             lessor.configure(configured)
-            for holder in ("first", "second"):
-                lessor.configure(holder=holder)
-                assert lessor.default_client().holder == holder
-            return [record.message for record in caplog.records if "LESSOR_ENDPOINTS is ignored" in record.message]
 
-        yield use
+        yield configure
         settings._split_variable.cache_clear()
 
     @pytest.mark.parametrize("variable", ["lessor://hunter2.example/shop", "hunter2.example:7411", "local:/hunter2"])
-    def test_it_warns_once_if_it_overrides_the_variable(self, warnings, tmp_path, variable):
-        (warning,) = warnings("local:~/locks", variable)
-        assert (str(tmp_path.resolve() / "locks") in warning, "hunter2" in warning) == (True, False)
+    def test_it_is_refused_if_it_overrides_the_variable(self, use, tmp_path, variable):
+        async def lock_in_task():
+            await lessor.aio.lock("x").acquire()
+
+        use("local:~/locks", variable)
+        job = lessor.singleton("x")(lambda: None)
+        for call in (lessor.lock("x").acquire, job, lambda: asyncio.run(lock_in_task())):
+            with pytest.raises(lessor.BadRequest, match="LESSOR_ENDPOINTS") as caught:
+                call()
+            message = str(caught.value)
+            assert (str(tmp_path.resolve() / "locks") in message, "hunter2" in message) == (True, False)
 
     @pytest.mark.parametrize(
         ("configured", "variable"),
@@ -137,8 +141,11 @@ class TestConfiguredDirectory:
             ("h1:7411", "local:~/locks"),
         ],
     )
-    def test_other_settings_do_not_warn(self, warnings, configured, variable):
-        assert warnings(configured, variable) == []
+    def test_other_settings_are_accepted(self, use, configured, variable):
+        use(configured, variable)
+        assert not lessor.default_client()._connection.protocol.closed
 
-    def test_the_fixtures_do_not_cause_the_warning(self, warnings, lessor_node):
-        assert warnings("local:~/locks", "lessor://h1/shop") == []
+    def test_the_fixtures_replace_both(self, use, lessor_node):
+        use("local:~/locks", "lessor://h1/shop")
+        with lessor.lock("x"):
+            assert lessor_node.client().describe("x")
