@@ -14,9 +14,9 @@ from ..core.wire.codec import INT_MAX
 from ..core.wire.messages import JournalPosition, WriteVote
 from ..platforms.clock import awake_ns
 from ..platforms.files import measure_free_space
-from ..storage.directory import DataDirectory
+from ..storage.directory import DATABASE_FILES, DataDirectory
 from ..storage.journal import Journal
-from ..storage.sidecars import wal_path
+from ..storage.sidecars import locate, wal_path
 from ..transport.sockets import Socket
 from .base import SavedState, Shell, Supervisor
 from .inbox import Batch
@@ -131,8 +131,10 @@ class AcceptorShell(Shell):
             self.links.counters.set("journal_commit_us", median_low(self._recent_commits_us))
         with suppress(OSError):  # only SQLite has a WAL file
             self.links.counters.set("leases_wal_bytes", wal_path(self.directory.path / "leases.db").stat().st_size)
+        # A database may be a link to another disk.
+        folders = {self.directory.path, *[locate(self.directory.path / name).parent for name in DATABASE_FILES]}
         try:
-            free = measure_free_space(self.directory.path)
+            disks = [measure_free_space(folder) for folder in folders]
         except OSError as error:
             self.links.counters.warn(
                 "disk_probes_failed",
@@ -140,9 +142,9 @@ class AcceptorShell(Shell):
                 "so this node cannot warn before the disk is full; monitor it by other means",
             )
             return PROBE_INTERVAL_MS
-        self.links.counters.set("disk_free_bytes", free.bytes)
-        if free.inodes is not None:
-            self.links.counters.set("disk_free_inodes", min(free.inodes, INT_MAX))
+        self.links.counters.set("disk_free_bytes", min([disk.bytes for disk in disks]))
+        if inodes := [disk.inodes for disk in disks if disk.inodes is not None]:
+            self.links.counters.set("disk_free_inodes", min(*inodes, INT_MAX))
         return PROBE_INTERVAL_MS
 
     def tear_down(self) -> None:
