@@ -183,7 +183,8 @@ def get_string(body: dict[str, Any], name: str, default: str | None = None) -> s
 
 
 def get_seconds(body: dict[str, Any], name: str, default: float | None = None) -> float:
-    value = body.get(name, default)
+    if (value := body.get(name, default)) is None:
+        raise BadRequest(f"{name!r} is required; give a number of seconds or a string like '1m30s'")
     seconds = parse_seconds(value, require_unit=True) if isinstance(value, str) else value
     if isinstance(seconds, bool) or not isinstance(seconds, int | float):
         raise BadRequest(f"{name!r} must be a number of seconds or a string like '1m30s', got {value!r:.80}")
