@@ -3,7 +3,10 @@
 import os
 import sys
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from asyncio import Task
 
 if sys.platform != "win32":
     import posix
@@ -17,6 +20,11 @@ def running_loop_id() -> int | None:
     asyncio = sys.modules.get("asyncio")
     loop = None if asyncio is None else asyncio._get_running_loop()  # noqa: SLF001 - exported despite the underscore
     return None if loop is None else id(loop)
+
+
+def running_task() -> "Task[Any] | None":
+    """Return the asyncio task that is running in this thread, if any."""
+    return None if running_loop_id() is None else sys.modules["asyncio"].current_task()
 
 
 def make_absolute(path: str) -> str:

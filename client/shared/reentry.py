@@ -1,0 +1,37 @@
+"""Keeps unrelated asyncio tasks from sharing a blocking reentrant lock, which would take their thread for its owner.
+
+A task that the holder starts works on its behalf, as that of `asyncio.wait_for` does, so it may re-enter the lock.
+"""
+
+import weakref
+from contextvars import ContextVar
+from typing import Any, Final
+
+from ...platforms.event_loops import running_task
+from ..errors import AcquireTimeout, LockMisused
+from ..resources import format_resources
+from ..runtime.task_ids import current_thread_id
+from .holds import Hold
+
+_inherited: Final = ContextVar[tuple[weakref.ref[Hold[Any]], ...]]("lessor_reentrant_holds", default=())
+"""The outermost holds of the current task, and those that its ancestors had when they started it."""
+
+
+def note_owner(outermost: Hold[Any]) -> None:
+    """Record the asyncio task that has acquired a lock of the blocking API, if any."""
+    if (task := running_task()) is not None and outermost.task_id == current_thread_id():
+        outermost.asyncio_task = weakref.ref(task)
+        active = [reference for reference in _inherited.get() if (hold := reference()) and not hold.exited]
+        _inherited.set((*active, weakref.ref(outermost)))
+
+
+def refuse_stranger(outermost: Hold[Any], *, may_wait: bool) -> None:
+    """Raise if another task has this hold. One that has ended, as a notebook's cell does, has left it to the thread."""
+    if outermost.asyncio_task is None or (owner := outermost.asyncio_task()) is None or owner.done():
+        return
+    if running_task() in (None, owner) or weakref.ref(outermost) in _inherited.get():
+        return
+    cause = f"another task of this thread holds {format_resources(outermost.lease.resources)}"
+    if not may_wait:
+        raise AcquireTimeout(cause)
+    raise LockMisused(f"{cause}, and a wait would block it; in a coroutine, use the reentrant lock of `lessor.aio`")
