@@ -20,12 +20,12 @@ LOCAL = [block for block in LOCAL if block.page != "README.md"]
 
 @contextmanager
 def local_environment(folder):
-    """Yield the environment for an example whose locks are in `folder`, and stop their node afterwards."""
+    """Yield the environment for an example whose home is `folder`, and stop the node of `~/locks` afterwards."""
     directory = LocalDirectory(folder.resolve() / "locks")
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
     try:
         # The idle timeout matters if the test run is killed. A terminal would show each line at once.
-        yield os.environ | {"LESSOR_IDLE_TIMEOUT": "60", "PYTHONUNBUFFERED": "1", "PATH": path}
+        yield os.environ | {"LESSOR_IDLE_TIMEOUT": "60", "PYTHONUNBUFFERED": "1", "PATH": path, "HOME": str(folder)}
     finally:
         if directory.is_running():
             directory.stop(retire=True)
@@ -47,6 +47,7 @@ def test_the_quick_start_takes_turns_without_a_server_or_the_patience_of_the_tes
             check=True,
         )
     assert done.stdout == commands.output, done.stderr
+    assert (tmp_path / "locks").is_dir()
     assert "Traceback" not in done.stderr
 
 
@@ -59,7 +60,7 @@ def test_no_example_configures_a_directory():
 @pytest.mark.parametrize("block", LOCAL, ids=lambda block: block.page)
 def test_the_example_runs_as_pasted(block, tmp_path):
     [export] = [other.text for other in block.section() if other.language == "sh" and other.line < block.line]
-    assert '"local:$PWD/locks"' in export, "the test stops only the node of this directory"
+    assert "=local:~/locks " in export, "the test stops only the node of this directory"
     with local_environment(tmp_path) as environment:
         done = subprocess.run(
             ["sh", "-c", export + 'exec "$0" -i', sys.executable],
