@@ -33,7 +33,7 @@ from .promises import Log, Promise
 SPEED = 20
 MINUTE_S = 60 / SPEED
 REQUEST_WAIT_S = 0.75
-"""Stands for a request's `timeout=2`. As in the manual, it is longer than the work, and shorter than the TTL."""
+"""Stands for a request's `timeout`. As in the manual, it is longer than the work, and shorter than the TTL."""
 WORKERS = 3
 POLL_S = 0.25
 HOST = "127.0.0.1"
@@ -151,7 +151,7 @@ class Site:
         for file_name, original in shown.items():
             text = original.replace(*recipe.edit) if recipe.edit else original
             assert not recipe.edit or text != original, "the mistake no longer fits the recipe"
-            text = re.sub(r"\btimeout=2\b", f"timeout={REQUEST_WAIT_S * SPEED:.0f}", text)
+            text = re.sub(r"\btimeout=(2|10)\b", f"timeout={REQUEST_WAIT_S * SPEED:.0f}", text)
             files[file_name] = speed_up(text, SPEED)
         for file_name, text in files.items():
             (self._folder / file_name).parent.mkdir(parents=True, exist_ok=True)

@@ -80,7 +80,7 @@ MISTAKES = [
     replace(RECIPES["scheduler"], edit=('every="1m"', "timeout=40")),
     replace(RECIPES["oauth"], edit=("token = shop.load_token(account)  # another", "# another")),
     replace(RECIPES["webhook"], edit=('keep="3d"', "keep=0.1")),
-    replace(RECIPES["stampede"], edit=("timeout=2", "timeout=0")),
+    replace(RECIPES["stampede"], edit=("timeout=10", "timeout=0")),
 ]
 """No lock, no period, no second check, a mark that expires too soon, and no wait."""
 

@@ -1,7 +1,9 @@
 """The cache stampede renders its page exactly once in each request, whatever happens to the lock."""
 
 import sys
+import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -18,6 +20,8 @@ from ..support.nodes import running_node
 from ..support.waiting import until
 
 pytestmark = pytest.mark.slow
+
+HOUR_S = 3600
 
 ERRORS = [
     lessor.AcquireTimeout("another lock"),
@@ -47,9 +51,9 @@ def render(monkeypatch: pytest.MonkeyPatch) -> Mock:
 def load_page(timeout: float) -> Callable[[str], str]:
     """A test that needs the lock waits longer than the recipe, so that a stall cannot make it carry on without it."""
     text = example("# pages.py\n").text
-    assert "timeout=2" in text
+    assert "timeout=10" in text
     names: dict[str, Any] = {}
-    exec(text.replace("timeout=2", f"timeout={timeout}"), names)
+    exec(text.replace("timeout=10", f"timeout={timeout}"), names)
     return names["page"]
 
 
@@ -64,10 +68,24 @@ def test_a_request_that_gets_no_lock_renders_and_caches(
         with running_node() as stopped:
             lessor.configure(stopped.endpoints, request_timeout=0.2)
             lessor.default_client().ping(SOON_S)
-    page = load_page(SOON_S if trouble == "quota" else 0.1)
+    page = load_page(0.1 if trouble == "holder" else HOUR_S)  # only a holder may make a request wait
     assert [page("home"), page("home")] == ["html", "html"]
     assert render.call_count == 1
     assert caplog.text.count("continuing without the lock") == 1
+
+
+def test_the_others_wait_for_a_slow_render(client: lessor.Client, render: Mock) -> None:
+    may_finish = threading.Event()
+    render.side_effect = lambda _: may_finish.wait(SOON_S) and "html"
+    page = load_page(SOON_S)
+    with ThreadPoolExecutor(10) as pool:
+        try:
+            requests = [pool.submit(page, "home") for _ in range(10)]
+            until(lambda: sum(claim.waiting for claim in client.describe(("page", "home"))) == 9, "nine requests wait")
+        finally:
+            may_finish.set()
+    assert [request.result() for request in requests] == ["html"] * 10
+    assert render.call_count == 1
 
 
 @pytest.mark.parametrize("lock", ["free", "taken"])

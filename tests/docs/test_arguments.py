@@ -14,11 +14,13 @@ from ..support.project import ROOT, name_of, python_files
 from .manual import MANUAL
 
 REQUEST_S = 2
+RENDER_S = 10
 TASK_S = 40
 
 JOBS = {
-    r"(lock|lock(ed)?_transaction)\(.*\('(account|cart|oauth|page|user)', .*=": {"timeout": REQUEST_S},
+    r"(lock|lock(ed)?_transaction)\(.*\('(account|cart|oauth|user)', .*=": {"timeout": REQUEST_S},
     r"(lock|lock(ed)?_transaction)\(.*\('(changed|import|invoice)', .*=": {"timeout": TASK_S},
+    r"lock\(\('page', .*=": {"timeout": RENDER_S},
     r"semaphore\('partner-api'": {"timeout": REQUEST_S},
     r"once\((name|.*'webhook')": {"keep": "3d", "timeout": REQUEST_S},
     r"once\((?!.*testrun_uid).*keep=.*replay=": {"keep": "1d", "timeout": REQUEST_S},
@@ -71,4 +73,4 @@ def test_every_once_and_rate_limit_is_one_of_the_jobs() -> None:
 
 def test_only_a_task_outwaits_a_killed_holder() -> None:
     for call in (lessor.lock, lessor.once):
-        assert REQUEST_S < inspect.signature(call).parameters["ttl"].default == DEFAULT_TTL_S < TASK_S
+        assert REQUEST_S < RENDER_S < inspect.signature(call).parameters["ttl"].default == DEFAULT_TTL_S < TASK_S

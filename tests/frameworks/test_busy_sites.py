@@ -75,6 +75,7 @@ class Case:
     after_a_kill: tuple[int, ...] = (503,)
     """The possible statuses. Where the example never waits for a holder, a 503 is the result of a stall."""
     in_an_outage: int = 503
+    timeout_s: int = TIMEOUT_S
 
     @property
     def block(self) -> Example:
@@ -95,7 +96,7 @@ CASES = [
     Case("django-asgi", "POST /pay-async", "# shop/async_checkout.py\n"),
     Case("flask", "POST /carts/1/checkout", "# carts.py\n"),
     Case("flask", "POST /oauth", "# oauth.py\n"),
-    Case("flask", "GET /page", "# pages.py\n", (200,), 200),
+    Case("flask", "GET /page", "# pages.py\n", (200,), 200, timeout_s=10),
     Case("flask", "POST /partner", "# partner.py\n"),
     Case("flask", "POST /webhook", "print(handle(1), handle(1), handle(2))"),
     Case("flask", "POST /charge", "def charge(key, amount)"),
@@ -270,5 +271,4 @@ def test_every_view_that_can_wait_is_one_of_the_cases() -> None:
 
 
 def test_no_case_waits_for_long() -> None:
-    blocks = [case.block for case in CASES]
-    assert [f"{it.page}:{it.line}" for it in blocks if not set(list_timeouts(it)) <= {0, TIMEOUT_S}] == []
+    assert [str(case) for case in CASES if not set(list_timeouts(case.block)) <= {0, case.timeout_s}] == []
