@@ -1,4 +1,4 @@
-"""The FastAPI guide's lock lasts exactly as long as its streamed response, on a real server."""
+"""The FastAPI guide's locks last exactly as long as their streamed response or background task."""
 
 import asyncio
 import socket
@@ -75,3 +75,16 @@ def test_the_lock_is_held_until_the_stream_ends(
             names["export_rows"] = as_printed
             with download(port) as third:
                 assert third.read() == b"bob,0\nbob,1\nbob,2\n"
+
+
+@pytest.mark.slow
+def test_a_lost_lease_cancels_the_background_task(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with provide_names(tmp_path, monkeypatch) as names:
+        manual.run(runnable(manual.example("def start_import").page), names, names["endpoints"], patient=True)
+        until(lambda: not names["running"], "the example's own import has ended")
+        with names["TestClient"](names["api"]) as browser:
+            assert browser.post("/imports").status_code == 202
+            [task], [lease] = names["running"], names["client"].describe("import-orders")
+            names["client"].break_lease(lease.token, "test")
+            until(task.done, "the import has stopped")
+            assert task.cancelled()
