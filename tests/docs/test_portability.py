@@ -10,7 +10,7 @@ from ..support.project import ROOT
 from .manual import examples, manual_text
 
 DOTTED_NAME = re.compile(r"""(?<![\w/."-])lessor(?:\.[A-Za-z_]\w*)+""")  # not in a path or a string
-NOT_PYTHON = {"lessor.E001", "lessor.E002", "lessor.W001", "lessor.service", "lessor.toml", "lessor.yaml"}
+NOT_PYTHON = {"lessor.service", "lessor.toml", "lessor.yaml"}
 
 # Each module gets its own process, because resolving one imports others that could make the next one work.
 RESOLVE = """
