@@ -36,7 +36,16 @@ EXCEPTIONS = [
     ("resize the semaphore", "semaphore", 2, "An operator's command, which must not strand a waiter for many units"),
     ("clear marks", "*", 3, "An operator's command, which searches up to `PURGE_SEARCH_MAX` marks"),
 ]
-"""The rows and shapes in which the work grows with what stays, by how many calls for each item at most, and why."""
+"""The rows and shapes in which the work grows with what stays, by how many calls for each item at most, and why.
+
+The work also grows in these cases:
+
+- Returned units let waiters fit in time, but not at once. Each must get its place back, or later calls would overtake.
+- Units are returned while waiters with more than eight very different timeouts and costs cannot fit in time. The index
+  cannot tell more apart.
+- Many different queues overlap a path that changes. Each has its own first waiter.
+- An operator purges registers, revokes a right or drops a namespace. That is rare, and an index would slow every claim.
+"""
 
 ALWAYS_RUN = ("tasks at pools", "permits with timeouts", "permits that cannot fit")
 
