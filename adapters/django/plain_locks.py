@@ -3,9 +3,9 @@
 Keeping the lock until the commit instead would cause deadlocks with row locks, which neither side can see.
 
 Only a `with` statement or a decorator is known to end before the transaction around it, so a write is refused while
-such a block is open. A lock on an `ExitStack` may outlast the commit, so only its release is checked. That raises if its
-own thread has written since the grant, and has neither committed nor rolled back. A lease that is entered always counts
-as a block, even on an `ExitStack`.
+such a block is open. A lock on an `ExitStack` may outlast the commit, so only its release is checked. That raises if
+its own thread has written since the grant, and has neither committed nor rolled back. A lease that is entered always
+counts as a block, even on an `ExitStack`.
 """
 
 from collections.abc import Callable
