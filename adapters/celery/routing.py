@@ -16,12 +16,14 @@ Publish: TypeAlias = Callable[..., Any]
 class Interceptor:
     """A router that passes the options of its first message to `on_routed`, which may change them or raise.
 
-    It does so only inside its block, because nobody would catch the exception later.
+    It does so only inside its block, because nobody would catch the exception later. It calls `on_missed` instead
+    if its first message comes after that.
     """
 
-    def __init__(self, router: Any, on_routed: Callable[[dict[str, Any]], None]) -> None:
+    def __init__(self, router: Any, on_routed: Callable[[dict[str, Any]], None], on_missed: Callable[[], None]) -> None:
         self._router = router
         self._on_routed: Callable[[dict[str, Any]], None] | None = on_routed
+        self._on_missed = on_missed
         self.has_routed = False
         self.send_late: Callable[[Publish], Any] | None = None
         """Set this if a base class has put off the sending, to be given the message when its time has come."""
@@ -34,9 +36,12 @@ class Interceptor:
 
     def route(self, *args: Any, **kwargs: Any) -> dict[str, Any]:
         routed: dict[str, Any] = self._router.route(*args, **kwargs)
-        if self._on_routed is not None and not self.has_routed:
-            self.has_routed = True
-            self._on_routed(routed)
+        if not self.has_routed:
+            if on_routed := self._on_routed:
+                self.has_routed = True
+                on_routed(routed)
+            if self._on_routed is None:  # in another thread, the block may also have ended meanwhile
+                self._on_missed()
         return routed
 
 
@@ -57,7 +62,7 @@ def add_last_base(cls: type, after: type) -> None:
     would conflict with theirs.
     """
     order = cls.__mro__
-    later = [each for each in order[order.index(after) + 1 : order.index(Task)] if "apply_async" in vars(each)]
-    if later and later[-1] is not _LastBase:
+    later = order[order.index(after) + 1 : order.index(Task)]
+    if any("apply_async" in vars(each) for each in later) and later[-1] is not _LastBase:
         earlier = [base for base in cls.__bases__ if order.index(base) < order.index(Task)]
         cls.__bases__ = (*earlier, _LastBase, *cls.__bases__[len(earlier) :])

@@ -748,6 +748,52 @@ def test_a_call_whose_result_is_returned_before_its_sending_is_always_sent(site,
     assert caplog.text.count("duplicates of the task export are not dropped") == 1
 
 
+def test_a_call_that_is_sent_past_the_other_base_classes_causes_a_warning(site, caplog):
+    class Direct(Deferred):
+        def apply_async(self, *args, **options):
+            self.sends.append(functools.partial(celery.Task.apply_async, self, *args, **options))
+
+    task = site.define(base=combine(Unique, Direct), sends=[])
+    forget_warnings()
+    task.delay("north"), task.delay("north")
+    assert len({each().id for each in task.sends}) == site.count() == 2
+    assert caplog.text.count("list that class before Unique") == 1
+
+
+@pytest.mark.parametrize("send", [lambda late: late(), elsewhere], ids=["here", "another thread"])
+def test_a_successor_that_is_put_off_is_no_duplicate_of_its_caller(site, send):
+    def export(store):
+        task.delay(store)
+        send(task.sends.pop())
+
+    task = site.define(export, base=combine(Unique, Deferred), sends=[])
+    task.delay("north")
+    task.sends.pop()()
+    for _ in range(3):
+        assert (site.deliver()[0], site.count()) == ("SUCCESS", 1)
+
+
+def test_a_base_class_may_send_a_successor_at_once_and_return_nothing(site):
+    class Silent(celery.Task):
+        def apply_async(self, *args, **options):
+            super().apply_async(*args, **options)  # as `on_commit` does outside a transaction
+
+    def export(store):
+        task.delay(store)
+
+    task = site.define(export, base=combine(Unique, Silent))
+    task.delay("north")
+    assert (site.deliver()[0], site.count()) == ("SUCCESS", 1)
+
+
+def test_classes_that_have_gained_the_same_bases_in_different_steps_can_be_combined():
+    class Logging(celery.Task):
+        pass
+
+    in_steps, at_once = combine(combine(Unique, Unrelated), Logging), combine(Unique, Unrelated, Logging)
+    assert issubclass(combine(in_steps, at_once), Logging)
+
+
 def test_the_base_classes_keep_their_order():
     class Late:
         """It follows `Task`, so its attributes must not take effect."""
