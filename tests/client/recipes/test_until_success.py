@@ -302,6 +302,16 @@ def test_a_returned_exception_or_future_is_no_success(call, make_result):
     assert call(succeed) is True
 
 
+@in_python
+@pytest.mark.parametrize("options", [{}, {"overdue_after": "26h"}])
+def test_the_skip_of_an_inner_job_is_no_success(call, client, options):
+    assert call(lambda: SKIPPED, **options) is SKIPPED
+    if options:
+        record = read_record(client)
+        assert (record.success, record.failure.error) == (None, "SKIPPED")
+    assert call(succeed) is True
+
+
 @pytest.mark.parametrize("api", [lessor, lessor.aio])
 @pytest.mark.parametrize("options", [{"until_success": True}, {"until_success": "no", "every": "1h"}])
 def test_invalid_arguments_fail_when_the_job_is_defined(api, options):
