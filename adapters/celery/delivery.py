@@ -15,12 +15,14 @@ class Successor(NamedTuple):
         whole_call: the same with all its arguments, if they can be compared.
         options: the hash of its options, unless it expires, or they cannot be compared.
         is_delayed: it is due later.
+        is_under_lock: the task held its lock when it made the call, which a base class may send only later.
     """
 
     call: Call
     whole_call: Call | None
     options: str | None
     is_delayed: bool
+    is_under_lock: bool
 
 
 class Plan(NamedTuple):
@@ -65,7 +67,7 @@ class Delivery:
         assert self.call is not None
         call, whole_call, key = successor.call, successor.whole_call, None
         # Only the lock keeps an earlier successor from starting.
-        if whole_call is not None and successor.options is not None and self.lease is not None and self.lease.held:
+        if whole_call is not None and successor.options is not None and successor.is_under_lock:
             key = whole_call._replace(scope=call.scope), successor.options
             if key in self.successors:
                 raise Duplicate(self.successors[key])

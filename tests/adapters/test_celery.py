@@ -773,6 +773,24 @@ def test_a_successor_that_is_put_off_is_no_duplicate_of_its_caller(site, send):
         assert (site.deliver()[0], site.count()) == ("SUCCESS", 1)
 
 
+@pytest.mark.parametrize("options", [{"unique_until": "end"}, {"unique_until": "start", "unique_on": ["store"]}])
+def test_equal_successors_that_are_sent_after_the_run_are_one(site, options):
+    class Atomic(Deferred):
+        def __call__(self, *args, **kwargs):
+            super().__call__(*args, **kwargs)
+            while self.sends:  # as a commit does, after the run's lock has been released
+                self.sends.pop(0)()
+
+    def export(store):
+        task.delay(store), task.delay(store)
+
+    task = site.define(export, base=combine(Unique, Atomic), sends=[], **options)
+    task.delay("north")
+    task.sends.pop()()
+    for _ in range(3):
+        assert (site.deliver()[0], site.count()) == ("SUCCESS", 1)
+
+
 def test_a_base_class_may_send_a_successor_at_once_and_return_nothing(site):
     class Silent(celery.Task):
         def apply_async(self, *args, **options):
