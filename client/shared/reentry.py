@@ -25,11 +25,16 @@ def note_owner(outermost: Hold[Any]) -> None:
         _inherited.set((*active, weakref.ref(outermost)))
 
 
-def refuse_stranger(outermost: Hold[Any], *, may_wait: bool) -> None:
-    """Raise if another task has this hold. One that has ended, as a notebook's cell does, has left it to the thread."""
+def is_foreign(outermost: Hold[Any]) -> bool:
+    """Return whether an unrelated task has this hold. One that has ended, as a notebook's cell does, has left it."""
     if outermost.asyncio_task is None or (owner := outermost.asyncio_task()) is None or owner.done():
-        return
-    if running_task() in (None, owner) or weakref.ref(outermost) in _inherited.get():
+        return False
+    return running_task() not in (None, owner) and weakref.ref(outermost) not in _inherited.get()
+
+
+def refuse_stranger(outermost: Hold[Any], *, may_wait: bool) -> None:
+    """Raise instead of re-entering the hold of an unrelated task."""
+    if not is_foreign(outermost):
         return
     cause = f"another task of this thread holds {format_resources(outermost.lease.resources)}"
     if not may_wait:

@@ -47,6 +47,8 @@ def test_an_unrelated_task_is_refused(client, hold, enter):
         with pytest.raises(lessor.LockMisused, match=r"another task of this thread holds.*ledger.*lessor\.aio"):
             enter(lock)
         assert lock.acquire(blocking=False) is False
+        with pytest.raises(lessor.LockMisused, match="nothing to release"):
+            lock.release()  # as in a `finally` that the refused `acquire` has reached
         may_leave.set()
         await task
 
