@@ -7,6 +7,7 @@ from contextlib import closing, contextmanager, suppress
 from typing import Any, Final, Protocol
 
 from ..core.errors import BadRequest, LessorError
+from ..platforms.modules import get_loaded
 from .dialects import Dialect
 
 _DATABASES: Final[dict[Dialect, str]] = {"sqlite": "SQLite", "postgresql": "PostgreSQL", "mariadb": "MariaDB"}
@@ -168,9 +169,9 @@ def including_orm_changes(connection: DbApiConnection) -> Iterator[None]:
 
 def find_sessions(connection: object) -> list[Any]:
     """Return the sessions that are using the connection. SQLAlchemy has no public API for this."""
-    orm = sys.modules.get("sqlalchemy.orm.session")
-    if orm is None:
+    if get_loaded("sqlalchemy.orm.session", "Session") is None:
         return []
+    orm = sys.modules["sqlalchemy.orm.session"]
     try:
         sessions = [reference() for reference in orm._sessions.valuerefs()]  # noqa: SLF001
         return [

@@ -5,6 +5,8 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from .modules import get_loaded
+
 if TYPE_CHECKING:
     from asyncio import Task
 
@@ -17,8 +19,8 @@ _LINKS_MAX: Final = 40
 
 def running_loop_id() -> int | None:
     """Return the `id` of the event loop that is running in this thread, if any."""
-    asyncio = sys.modules.get("asyncio")
-    loop = None if asyncio is None else asyncio._get_running_loop()  # noqa: SLF001 - exported despite the underscore
+    get_loop = get_loaded("asyncio", "_get_running_loop")  # exported despite the underscore
+    loop = None if get_loop is None else get_loop()
     return None if loop is None else id(loop)
 
 

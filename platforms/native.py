@@ -24,16 +24,18 @@ from typing import Any, ClassVar, Final, Protocol
 
 import zmq
 
+from .modules import get_loaded
+
 
 def get_original(module: str, name: str) -> Any:
     """Return the unpatched version of a standard library attribute.
 
     eventlet's threads are the exception, since it lists them as "thread". `can_start_threads` detects those.
     """
-    if (patcher := sys.modules.get("eventlet.patcher")) is not None and patcher.is_monkey_patched(module):
-        return getattr(patcher.original(module), name)
-    monkey = sys.modules.get("gevent.monkey")
-    return getattr(import_module(module), name) if monkey is None else monkey.get_original(module, name)
+    if (is_patched := get_loaded("eventlet.patcher", "is_monkey_patched")) is not None and is_patched(module):
+        return getattr(sys.modules["eventlet.patcher"].original(module), name)
+    from_gevent = get_loaded("gevent.monkey", "get_original")
+    return getattr(import_module(module), name) if from_gevent is None else from_gevent(module, name)
 
 
 allocate_lock: Final[Callable[[], _thread.LockType]] = get_original("_thread", "allocate_lock")
@@ -107,14 +109,14 @@ def make_poller() -> Any:
 
 def is_threading_patched() -> bool:
     """Return whether `threading.Thread` starts a gevent greenlet."""
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey is not None and bool(monkey.is_object_patched("_thread", "start_new_thread"))
+    is_patched = get_loaded("gevent.monkey", "is_object_patched")
+    return is_patched is not None and bool(is_patched("_thread", "start_new_thread"))
 
 
 def get_gevent_hub() -> Any:
     """Return this thread's gevent hub, or None. Never creates one."""
-    hub_local = sys.modules.get("gevent._hub_local")  # the public `get_hub` would create one
-    return None if hub_local is None else hub_local.get_hub_if_exists()
+    get_hub = get_loaded("gevent._hub_local", "get_hub_if_exists")  # the public `get_hub` would create one
+    return None if get_hub is None else get_hub()
 
 
 def start_thread(target: Callable[[], object], name: str, *, runs_user_code: bool = False) -> Thread:

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias
 import zmq
 
 from ...platforms import native
+from ...platforms.modules import get_loaded
 from ...transport.waker import make_waker
 
 FailureCallback: TypeAlias = Callable[[BaseException], object]
@@ -34,10 +35,10 @@ def running_loop() -> asyncio.AbstractEventLoop:
 
 def check_not_trio() -> None:
     """Raise RuntimeError if the caller is running under trio. A missing loop is fine: one may be started later."""
-    if (lowlevel := sys.modules.get("trio.lowlevel")) is None:
+    if (current_task := get_loaded("trio.lowlevel", "current_task")) is None:
         return
     try:
-        lowlevel.current_task()
+        current_task()
     except RuntimeError:
         return
     running_loop()

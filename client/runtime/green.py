@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ...core.durations import Duration, to_seconds
 from ...platforms import native
+from ...platforms.modules import get_loaded
 from ..errors import LessorError
 from .process import check_fork
 
@@ -48,14 +49,14 @@ def check_threads() -> None:
 
 def _get_scheduler() -> Any:
     """Return the `gevent` or `eventlet` module if the caller can yield to other greenlets, or else None."""
-    if "greenlet" not in sys.modules:
+    # The first test keeps a call off the path of every lock.
+    if "greenlet" not in sys.modules or (get_current := get_loaded("greenlet", "getcurrent")) is None:
         return None
-    current = sys.modules["greenlet"].getcurrent()
+    current = get_current()
     # signal handlers and callbacks run in the hub itself, which cannot yield
     if (hub := native.get_gevent_hub()) is not None:
         return None if current is hub else sys.modules["gevent"]
-    hubs = sys.modules.get("eventlet.hubs")
-    if (hub := getattr(getattr(hubs, "_threadlocal", None), "hub", None)) is not None:
+    if (hub := getattr(get_loaded("eventlet.hubs", "_threadlocal"), "hub", None)) is not None:
         return None if current is hub.greenlet else sys.modules["eventlet"]
     return None
 

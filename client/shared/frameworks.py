@@ -11,6 +11,8 @@ from importlib import import_module
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
+from ...platforms.modules import get_loaded
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -43,7 +45,7 @@ def find_django() -> DjangoChecks | None:
     """Return the checks for Django, or None if this process has not set up its databases."""
     if "django.db" not in sys.modules:
         return None
-    settings = getattr(sys.modules.get("django.conf"), "settings", None)  # another thread may be importing it
+    settings = get_loaded("django.conf", "settings")
     return _load_django() if settings is not None and settings.configured else None
 
 
@@ -77,4 +79,4 @@ def is_session_in_begin(value: Any) -> bool:
 
 def _is_instance(value: object, module: str, name: str) -> bool:
     """Unlike `isinstance`, this does not evaluate a lazy object, such as Django's `request.user`."""
-    return issubclass(type(value), getattr(sys.modules.get(module), name, ()))
+    return issubclass(type(value), get_loaded(module, name, ()))

@@ -5,10 +5,11 @@ is added above, and the function itself shows no trace of the mistake.
 """
 
 import inspect
-import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final
+
+from ...platforms.modules import get_loaded
 
 
 def _list_endpoints(router: Any) -> list[object]:
@@ -54,7 +55,7 @@ def _search_module(function: Callable[..., object]) -> str | None:
     if id(variables.get(original.__name__)) in layers:
         return None  # a function that already has its name is getting a second, locked version on purpose
     for (module, class_name), list_functions in _REGISTRIES.items():
-        if cls := getattr(sys.modules.get(module), class_name, None):
+        if cls := get_loaded(module, class_name):
             for name, value in variables.copy().items():
                 # `isinstance` would evaluate proxies, such as Flask's `current_app`.
                 if issubclass(type(value), cls) and not layers.isdisjoint(map(id, list_functions(value))):

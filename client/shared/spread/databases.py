@@ -20,6 +20,7 @@ from copy import copy
 from functools import partial
 from typing import Any, TypeAlias
 
+from ....platforms.modules import get_loaded
 from ...errors import LockMisused
 
 OnError: TypeAlias = Callable[[BaseException], None]
@@ -143,7 +144,7 @@ def _get_registry(extension: Any) -> Any:
 
 def _find_extensions() -> set[Any]:
     """Return the current application's instances of Flask-SQLAlchemy 3. Earlier ones have a session for each thread."""
-    kind = getattr(sys.modules.get("flask_sqlalchemy.extension"), "SQLAlchemy", None)
+    kind = get_loaded("flask_sqlalchemy.extension", "SQLAlchemy")
     if kind is None or not sys.modules["flask"].has_app_context():
         return set()
     app = sys.modules["flask"].current_app
@@ -154,7 +155,7 @@ def _find_extensions() -> set[Any]:
 
 def _close_connections(on_error: OnError) -> None:
     """Django keeps connections by thread and not by context, so the copied context holds none of the caller's."""
-    connections = getattr(sys.modules.get("django.db"), "connections", None)
+    connections = get_loaded("django.db", "connections")
     if connections is None or not sys.modules["django.conf"].settings.configured:
         return
     options = {"initialized_only": True} if sys.modules["django"].VERSION >= (4, 1) else {}
