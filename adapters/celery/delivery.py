@@ -34,7 +34,7 @@ class Plan(NamedTuple):
 
     call: Call
     must_send: bool
-    key: tuple[Call, str] | None = None
+    key: tuple[Call, str, bool] | None = None
 
 
 @dataclass
@@ -55,8 +55,12 @@ class Delivery:
     whole_call: Call | None = None
     lease: Lease | None = None
     is_settled: bool = False
-    successors: dict[tuple[Call, str], str] = field(default_factory=dict)
+    successors: dict[tuple[Call, str, bool], str] = field(default_factory=dict)
     followers: set[Call] = field(default_factory=set)
+
+    def has_lock(self) -> bool:
+        """Return whether the task is running, and still holds its lock."""
+        return self.lease is not None and self.lease.held
 
     def is_followed_by(self, call: Call) -> bool:
         """Return whether a call that this task makes is its own successor, in whatever scope."""
@@ -68,7 +72,9 @@ class Delivery:
         call, whole_call, key = successor.call, successor.whole_call, None
         # Only the lock keeps an earlier successor from starting.
         if whole_call is not None and successor.options is not None and successor.is_under_lock:
-            key = whole_call._replace(scope=call.scope), successor.options
+            # With "start", a call that is sent after the run may follow a commit that an earlier successor has missed.
+            is_late = not (keeps_name or self.has_lock())
+            key = whole_call._replace(scope=call.scope), successor.options, is_late
             if key in self.successors:
                 raise Duplicate(self.successors[key])
         if successor.is_delayed:  # or each further call would start another chain of successors

@@ -791,6 +791,24 @@ def test_equal_successors_that_are_sent_after_the_run_are_one(site, options):
         assert (site.deliver()[0], site.count()) == ("SUCCESS", 1)
 
 
+def test_with_start_a_successor_that_is_sent_after_the_run_does_not_share_an_earlier_one(site):
+    class Atomic(Deferred):
+        def __call__(self, *args, **kwargs):
+            super().__call__(*args, **kwargs)
+            site.take()  # the first successor can start before the commit
+            self.sends.pop()()
+
+    def export(store):
+        task.delay(store)
+        task.sends.pop()()
+        task.delay(store)
+
+    task = site.define(export, base=combine(Unique, Atomic), sends=[], unique_until="start")
+    task.delay("north")
+    task.sends.pop()()
+    assert (site.deliver()[0], site.count()) == ("SUCCESS", 1)
+
+
 def test_a_base_class_may_send_a_successor_at_once_and_return_nothing(site):
     class Silent(celery.Task):
         def apply_async(self, *args, **options):
