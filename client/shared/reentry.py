@@ -12,6 +12,7 @@ from ..errors import AcquireTimeout, LockMisused
 from ..resources import format_resources
 from ..runtime.task_ids import current_thread_id
 from .holds import Hold
+from .lease import was_released
 
 _inherited: Final = ContextVar[tuple[weakref.ref[Hold[Any]], ...]]("lessor_reentrant_holds", default=())
 """The outermost holds of the current task, and those that its ancestors had when they started it."""
@@ -21,8 +22,13 @@ def note_owner(outermost: Hold[Any]) -> None:
     """Record the asyncio task that has acquired a lock of the blocking API, if any."""
     if (task := running_task()) is not None and outermost.task_id == current_thread_id():
         outermost.asyncio_task = weakref.ref(task)
-        active = [reference for reference in _inherited.get() if (hold := reference()) and not hold.exited]
+        active = [reference for reference in _inherited.get() if (hold := reference()) and _is_active(hold)]
         _inherited.set((*active, weakref.ref(outermost)))
+
+
+def _is_active(outermost: Hold[Any]) -> bool:
+    """Return whether the lock is still in use. A task that has re-entered it may outlast the outermost hold."""
+    return not outermost.exited or (outermost.granted and not was_released(outermost.lease))
 
 
 def is_foreign(outermost: Hold[Any]) -> bool:

@@ -80,6 +80,27 @@ def test_the_holder_and_the_tasks_that_it_starts_may_reenter(client, hold):
     asyncio.run(main())
 
 
+def test_a_task_that_has_reentered_may_release_after_its_parent_has_left(client):
+    lock = client.reentrant_lock("ledger")
+
+    async def child(inside, has_left):
+        lock.acquire()
+        inside.set()
+        await has_left.wait()
+        await reenter(client.reentrant_lock("other"))
+        return lock.release()
+
+    async def main():
+        inside, has_left = asyncio.Event(), asyncio.Event()
+        with lock:
+            task = asyncio.create_task(child(inside, has_left))
+            await inside.wait()
+        has_left.set()
+        assert await task
+
+    asyncio.run(main())
+
+
 def test_a_lock_from_outside_the_loop_or_from_an_ended_task_is_the_threads(client):
     lock = client.reentrant_lock("ledger")
     with lock as lease:
