@@ -24,6 +24,9 @@ from .loop import call_soon
 
 CHECK_INTERVAL_S: Final = 0.1
 
+REVIEW_INTERVAL_MS: Final = 2_000
+"""How often the leases of a loop that is on time are looked at, only to see whether it still needs checking."""
+
 LINGER_MS: Final = 10_000
 """How long a client without leases is still checked, so that a series of locks does not start a thread for each."""
 
@@ -66,13 +69,17 @@ class LateLoopCheck:
         if is_stopped:
             self.is_started = False  # the next turn undoes this
 
-    def check(self) -> None:
-        """Do what the thread has to do for this engine."""
+    def check(self, now: int) -> None:
+        """Do what the thread has to do for this engine. That is next to nothing while its loop is on time."""
+        engine = self._engine
+        is_working = self.is_started and not engine.ended and engine.loop.is_running()
+        if is_working and now - self._needed_at_ms < REVIEW_INTERVAL_MS and not self._is_late(now):
+            return
         if self._has_live_lease():
-            self._needed_at_ms = now_ms()
+            self._needed_at_ms = now
             self._follow_loop()
             self._renewals.start_if_due()
-        elif self._engine.ended or now_ms() - self._needed_at_ms >= LINGER_MS:
+        elif engine.ended or now - self._needed_at_ms >= LINGER_MS:
             _checks.discard(self._reference)
             self.is_started = False
             if self._has_live_lease():  # a turn has brought one since the first look
@@ -99,10 +106,13 @@ class LateLoopCheck:
 
     def _list_neglected(self) -> list[LeaseRecord]:
         """Return the leases that are worth keeping if the loop is running but late, and otherwise none."""
-        wake_at_ms = self._engine.protocol.wake_at_ms()
-        if wake_at_ms is None or now_ms() <= wake_at_ms or not self._engine.loop.is_running():
+        if not self._is_late(now_ms()) or not self._engine.loop.is_running():
             return []
         return [lease for lease in self._list_leases() if lease.is_worth_keeping]
+
+    def _is_late(self, now: int) -> bool:
+        wake_at_ms = self._engine.protocol.wake_at_ms()
+        return wake_at_ms is not None and now > wake_at_ms
 
 
 def _ensure_thread() -> bool:
@@ -128,9 +138,10 @@ def _run() -> None:
 
 
 def _check_all() -> None:
+    now = now_ms()
     for reference in _checks.copy():
         if (check := reference()) is not None:
-            check.check()
+            check.check(now)
 
 
 def _reset_after_fork() -> None:

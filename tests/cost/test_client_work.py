@@ -16,6 +16,7 @@ from collections import Counter
 import pytest
 
 import lessor.aio
+from lessor.client.clock import now_ms
 
 from .crowds import KINDS, TTL, Row, list_rows, play
 
@@ -130,9 +131,28 @@ def test_a_visit_to_the_leases_of_a_late_loop_grows_at_most_linearly(node, monke
             with monkeypatch.context() as patch:
                 patch.setattr(engine.protocol, "wake_at_ms", lambda: 0)
                 with steps:
-                    engine.late_loop_check.check()
+                    engine.late_loop_check.check(now_ms())
         assert steps.result["lessor.client.aio.late_renewals LateRenewals._is_due"] >= size  # it saw every lease
         return steps.result.total()
 
     small, large = (asyncio.run(count_visit(size)) for size in (SMALL, LARGE))
     assert large <= GROWTH_MAX * small
+
+
+def test_the_check_of_a_loop_that_is_on_time_visits_no_lease(node, monkeypatch):
+    """It runs ten times a second for every client, and a process may have a thousand."""
+    monkeypatch.setattr("lessor.client.aio.late_loop.REVIEW_INTERVAL_MS", 1_000 * 3_600)
+
+    async def count_check():
+        async with lessor.aio.connect(node.endpoints) as client:
+            await client.acquire("on time", ttl=TTL)
+            engine, steps = client._connection._engine, Steps()
+            with monkeypatch.context() as patch:
+                patch.setattr(engine.protocol, "wake_at_ms", lambda: now_ms() + 1_000 * TTL)
+                with steps:
+                    engine.late_loop_check.check(now_ms())
+        return steps.result
+
+    steps = asyncio.run(count_check())
+    assert steps["lessor.client.aio.late_loop LateLoopCheck.check"] > 0
+    assert [step for step in steps if "lease" in step.lower()] == []
