@@ -61,7 +61,7 @@ def validate_directory(name: str, value: Any) -> Path:
         path = os.fspath(value)
         if isinstance(path, str) and path and b"\0" not in os.fsencode(path):
             return Path(path).absolute()  # the application may change its working directory later
-    except (TypeError, UnicodeEncodeError):
+    except TypeError, UnicodeEncodeError:
         pass
     raise BadRequest(f"a node's {name} directory must be a path, got {value!r:.80}")
 

@@ -79,7 +79,7 @@ def is_live(port: int) -> bool:
         try:
             connection.request("GET", "/livez")
             return connection.getresponse().status == http.client.OK
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
 
 

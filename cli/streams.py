@@ -132,5 +132,5 @@ def _wrap(stream: Any, format_notice: Callable[[int], str]) -> Any:
     try:
         stream.flush()
         return NonBlockingWriter(stream.fileno(), format_notice)
-    except (AttributeError, OSError, ValueError):  # closed, or not backed by a file descriptor
+    except AttributeError, OSError, ValueError:  # closed, or not backed by a file descriptor
         return stream

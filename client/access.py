@@ -116,5 +116,5 @@ def _make_grants(right: str | None, namespace: str | None, under: Name | None) -
 def _parse_key(text: str) -> bytes:
     try:
         return bytes.fromhex(text)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise BadRequest("a public key must be 64 hexadecimal digits, as in its .pub file") from None

@@ -60,7 +60,7 @@ def unpack(version: int, text: object, types: tuple[type, ...], source: str) -> 
     text = text.strip()  # it may have been read from a file, with a trailing newline
     try:
         raw = base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise _invalid_ticket(text) from None
     body, crc = raw[:-4], raw[-4:]
     if not body or zlib.crc32(body).to_bytes(4, "big") != crc:
@@ -71,7 +71,7 @@ def unpack(version: int, text: object, types: tuple[type, ...], source: str) -> 
         )
     try:
         fields = cbor2.loads(body[1:])
-    except (cbor2.CBORDecodeError, ValueError, TypeError):
+    except cbor2.CBORDecodeError, ValueError, TypeError:
         raise _invalid_ticket(text) from None
     if type(fields) is not list or tuple(map(type, fields)) != types:
         raise _invalid_ticket(text)

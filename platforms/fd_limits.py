@@ -47,7 +47,7 @@ def raise_fd_limit() -> int:
         while accepted < ceiling:
             try:
                 resource.setrlimit(resource.RLIMIT_NOFILE, (attempt, hard))
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 ceiling = attempt - 1
             else:
                 accepted = attempt

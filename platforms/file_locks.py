@@ -75,7 +75,7 @@ else:
         """Like `try_lock`, but forked children do not inherit the lock, and it does not exclude other threads."""
         try:
             fcntl.lockf(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except (BlockingIOError, PermissionError):
+        except BlockingIOError, PermissionError:
             return False
         return True
 

@@ -26,7 +26,7 @@ def copy_without_coercion() -> dict[str, str]:
 def _read_initial_entries() -> list[bytes] | None:
     try:
         return _ask_macos() if sys.platform == "darwin" else Path("/proc/self/environ").read_bytes().split(b"\0")
-    except (OSError, AttributeError):  # there is no /proc, or no `sysctl`
+    except OSError, AttributeError:  # there is no /proc, or no `sysctl`
         return None
 
 

@@ -245,7 +245,7 @@ class KeyValueDatabase(Database):
 
     # --- rows --------------------------------------------------------------------------------------------------------
 
-    def rows(self, table: Table, first: int = 0, last: int = INT_MAX) -> Generator[Row, None, None]:
+    def rows(self, table: Table, first: int = 0, last: int = INT_MAX) -> Generator[Row]:
         for key, value in self._scan(table, first, last).items():
             yield _decode_row(table, self._parse_key(table, key), value)
 

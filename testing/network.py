@@ -307,7 +307,7 @@ class ProxyPort:
             with ExitStack() as on_error:
                 self._on_accept(self, on_error.enter_context(self._socket.accept()[0]))
                 on_error.pop_all()
-        except (BlockingIOError, ConnectionError):
+        except BlockingIOError, ConnectionError:
             pass  # the peer has already disconnected
         except OSError as error:  # such as a lack of descriptors, which would otherwise look like a partition
             if not self._accept_failed:

@@ -49,7 +49,7 @@ def resolve_host(name: str) -> list[str]:
     """Return a host's addresses, or an empty list if it cannot be resolved. May block for many seconds."""
     try:
         results = getaddrinfo(name, None, type=SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
     return list(
         dict.fromkeys(f"[{address[0]}]" if family == AF_INET6 else str(address[0]) for family, *_, address in results)

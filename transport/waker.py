@@ -76,7 +76,7 @@ class _Pipe:
         try:
             if writer >= 0:
                 native.write(writer, b"\0")
-        except (BlockingIOError, BrokenPipeError):
+        except BlockingIOError, BrokenPipeError:
             pass  # either the pipe is full, so a wakeup is already pending, or it has just been closed
 
     def clear(self) -> None:
@@ -114,7 +114,7 @@ class _SocketPair:
         try:
             if (writer := self._writer) is not None:
                 writer.send(b"\0")
-        except (BlockingIOError, ConnectionError):
+        except BlockingIOError, ConnectionError:
             pass  # either the buffer is full, so a wakeup is already pending, or the socket has just been closed
 
     def clear(self) -> None:

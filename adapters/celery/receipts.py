@@ -65,7 +65,7 @@ class Receipts:
             try:
                 if not has_left():  # or this could replace the signature of the next worker, as after a retry
                     self._sign(*key)
-            except (AcquireTimeout, Unavailable, ServiceBusy):
+            except AcquireTimeout, Unavailable, ServiceBusy:
                 self._unsigned.setdefault(key, has_left)
                 raise
             except LessorError as error:  # another attempt would be refused too

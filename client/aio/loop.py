@@ -68,7 +68,7 @@ def call_at_loop_end(method: Callable[[], Awaitable[None]]) -> object:
     """
     loop, reference = running_loop(), weakref.WeakMethod(method)
 
-    async def wait_for_end() -> AsyncGenerator[None, None]:
+    async def wait_for_end() -> AsyncGenerator[None]:
         try:
             yield
         finally:

@@ -167,7 +167,7 @@ class WorkReader:
             return [await self._read_spread(namespace, Paths(path[:-2]), plan)]
         except NewerFormat:
             self._gaps["a spread has a newer release of lessor than this one"] = None
-        except (Malformed, BadRequest):  # work that is merely missing would seem to have been retired
+        except Malformed, BadRequest:  # work that is merely missing would seem to have been retired
             if is_work and not self._has_damage:
                 self._has_damage = True
                 erase = format_command("register erase --force", path, namespace=namespace)

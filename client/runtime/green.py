@@ -81,7 +81,7 @@ def spawn(hub: Any, function: Callable[[], object]) -> bool:
     """Run a function in a new greenlet on a gevent hub, from any thread. Return False if the hub has been destroyed."""
     try:
         hub.loop.run_callback_threadsafe(sys.modules["gevent"].spawn, function)
-    except (AttributeError, ValueError):  # its loop is gone or destroyed
+    except AttributeError, ValueError:  # its loop is gone or destroyed
         return False
     return True
 

@@ -82,7 +82,7 @@ def decode_result(data: bytes, path: tuple[str, ...]) -> Any:
     if kind == _JSON:
         try:
             return json.loads(content.decode(errors="surrogatepass"))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             pass
     problem = "this client cannot read its result" if data else "the first call did not store its result"
     raise ResultNotStored(f"the work for {format_name(path)} is done, and was not repeated, but {problem}")

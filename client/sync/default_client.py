@@ -70,7 +70,7 @@ def _get_or_preview_client(target: ClientRef[LeaseClient]) -> LeaseClient:
     """Return the pooled client or, if there can be none yet, one with the same settings that must never connect."""
     try:
         return target.get()
-    except (BadRequest, RuntimeError):  # no endpoints, or no event loop
+    except BadRequest, RuntimeError:  # no endpoints, or no event loop
         settings = resolve(target.settings)
         return LeaseClient(**replace(settings, endpoints=settings.endpoints or DEFAULT_ENDPOINTS).to_arguments())
 

@@ -215,7 +215,7 @@ class WaitInspector(Inspector):
         try:
             check_operation(query)  # the lock's path may leave no room for another segment
             return decode_plan(expect(self._execute(query), Register).data) is not NO_PLAN
-        except (BadRequest, Malformed, NotAllowed):
+        except BadRequest, Malformed, NotAllowed:
             return False
 
     def _seconds_since(self, time_ms: int) -> float:

@@ -67,7 +67,7 @@ class Snapshot:
         return self.chunks[index][start : start + size_max]
 
 
-SnapshotJob = Generator[Snapshot | None, None, None]
+SnapshotJob = Generator[Snapshot | None]
 """Yields None after each slice of work, and finally the snapshot."""
 
 
@@ -105,7 +105,7 @@ class _TableEncoder:
         dirty, self.changes.dirty = self.changes.dirty, {}
         return sorted(dirty)
 
-    def drain(self) -> Generator[bytes, None, None]:
+    def drain(self) -> Generator[bytes]:
         """Yield the encoded records in order: a block at a time, or one by one if a block exceeds a slice."""
         self.blocks.reverse()
         while self.blocks:
@@ -135,7 +135,7 @@ def make_snapshot(state: StateMachine) -> SnapshotJob:
     yield from _pack(slot, header, encoders[:table_count], events, intervals)
 
 
-def _encode_tables(encoders: list[_TableEncoder]) -> Generator[None, None, None]:
+def _encode_tables(encoders: list[_TableEncoder]) -> Generator[None]:
     """Encode the records in rounds of slices, and return once none is dirty."""
     records_max, bytes_max = limits.SNAPSHOT_SLICE_RECORDS, limits.SNAPSHOT_SLICE_BYTES
     slice_records = slice_bytes = 0

@@ -270,7 +270,7 @@ def decode_trusted(encoded: Sequence[bytes]) -> list[Any]:
         raise Malformed("trailing bytes after message")
     try:
         return [_trusted_by_code[items[0]](items) for items in values]
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         raise Malformed("unknown message code") from None
 
 

@@ -223,7 +223,7 @@ def decode_events(data: bytes) -> list[EventOrRun] | None:
     """Reverse `encode_events`, or return None if the data is anything else."""
     try:
         items = list(map(from_list, loads(data)))
-    except (Malformed, TypeError):
+    except Malformed, TypeError:
         return None
     return items if all(map(is_readable, items)) else None
 
@@ -234,5 +234,5 @@ def is_readable(item: object) -> bool:
         return isinstance(item, Event)
     try:
         return 0 < item.count == len([from_list(to_list(event)) for event in item.expand()])
-    except (Malformed, TypeError, ValueError, KeyError):
+    except Malformed, TypeError, ValueError, KeyError:
         return False

@@ -62,7 +62,7 @@ def main() -> int:
 if __name__ == "__main__":
     try:
         status = main()
-    except (Exception, KeyboardInterrupt):  # noqa: BLE001 - see below
+    except Exception, KeyboardInterrupt:  # noqa: BLE001 - see below
         traceback.print_exc()
         status = 2
     sys.stdout.flush()

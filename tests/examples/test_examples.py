@@ -59,7 +59,7 @@ class Child:
         while True:
             try:
                 line = self._lines.get(timeout=deadline - time.monotonic())
-            except (queue.Empty, ValueError):
+            except queue.Empty, ValueError:
                 raise AssertionError(f"no line matches {pattern!r}: {self.lines}") from None
             assert line != END_OF_OUTPUT, f"it ended without printing {pattern!r}: {self.lines}"
             self.lines.append(line)

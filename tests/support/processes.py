@@ -12,7 +12,7 @@ def process_state(pid: int) -> str:
         return ps.stdout.strip()[:1] or "X"
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):  # the latter if it is reaped while the file is open
+    except FileNotFoundError, ProcessLookupError:  # the latter if it is reaped while the file is open
         return "X"
     return stat.rpartition(")")[2].split()[0]
 

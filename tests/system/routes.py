@@ -108,7 +108,7 @@ class Python(Route):
             with self.client.watch(name, since=since) as watch:
                 for event in watch:
                     caller.told.append(event.kind)
-        except (lessor.NotAllowed, lessor.KeyRefused):
+        except lessor.NotAllowed, lessor.KeyRefused:
             caller.told.append(TROUBLE)
         finally:
             log.removeHandler(handler)

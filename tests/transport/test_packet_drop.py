@@ -25,7 +25,7 @@ def test_a_paused_listener_keeps_its_connections_and_accepts_no_others(bound, ho
     options = {"family": socket.AF_INET6, "dualstack_ipv6": True} if ":" in bound else {}
     try:
         listener = socket.create_server((bound, 0), **options)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         pytest.skip("IPv6 is not available")
     address = host, listener.getsockname()[1]
     with listener, socket.create_connection(address) as early, listener.accept()[0] as accepted:

@@ -89,7 +89,7 @@ class HostClaim:
             return _Host(*(fields[name] for name in _Host._fields))
         except FileNotFoundError:
             return None
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return _UNKNOWN_HOST
 
     def _refuse(self, host: _Host) -> UnusableDirectory:

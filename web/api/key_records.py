@@ -164,7 +164,7 @@ class KeyRecords:
         async with self._clients.borrow(namespace) as client:
             try:
                 yield client
-            except (errors.NotAllowed, errors.NoSuchNamespace):
+            except errors.NotAllowed, errors.NoSuchNamespace:
                 if namespace == WEB_NAMESPACE:
                     self._rights_expire_at = 0.0
                 raise
@@ -227,7 +227,7 @@ async def _check(client: Client, *checks: commands.Check) -> bool:
     """Check several things in one request. Return False if it is refused, so that a query for each tells why."""
     try:
         return await _transact(client, checks)
-    except (errors.NotAllowed, errors.NoSuchNamespace):
+    except errors.NotAllowed, errors.NoSuchNamespace:
         return False
     except errors.LessorError as error:
         error.indefinite = False  # a transaction without steps changes nothing

@@ -147,7 +147,7 @@ def read_stream(file: BinaryIO, name: str) -> tuple[BackupHeader, bytes]:
 def _parse_header(line: bytes) -> BackupHeader | None:
     try:
         header = BackupHeader(**json.loads(line))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return None
     numbers = (header.cluster_id, header.slot, header.bytes, header.made_at)
     has_texts = {type(header.cluster), type(header.release)} == {str}

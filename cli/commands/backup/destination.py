@@ -47,7 +47,7 @@ def open_destination(name: str, *, overwrite: bool) -> Iterator[Destination]:
     path = Path(name)
     try:
         file_stat = None if name == STANDARD_STREAM else path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         file_stat = None
     if name == STANDARD_STREAM or (file_stat is not None and _is_stdout(path, file_stat)):
         yield Destination(path, fd=_reject_terminal(sys.stdout.fileno(), "stdout"), is_stdout=True)
@@ -74,7 +74,7 @@ def _is_stdout(path: Path, file_stat: os.stat_result) -> bool:
     """Detect symlinks such as /dev/stdout, which resolve to a regular file when stdout is redirected."""
     try:
         return path.is_symlink() and os.path.samestat(file_stat, os.fstat(sys.stdout.fileno()))
-    except (OSError, ValueError):  # stdout is closed
+    except OSError, ValueError:  # stdout is closed
         return False
 
 

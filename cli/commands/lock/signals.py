@@ -119,7 +119,7 @@ class _PipedSignals:
         self._reader.settimeout(timeout)
         try:
             (number,) = self._reader.recv(1)
-        except (TimeoutError, BlockingIOError):
+        except TimeoutError, BlockingIOError:
             return None
         # The sender is unknown. When in doubt, assume it was the terminal, so that the signal is not forwarded: many
         # programs abort if they receive Ctrl-C twice.
@@ -140,5 +140,5 @@ def _is_foreground() -> bool:
     try:
         with Path("/dev/tty").open("rb", buffering=0) as terminal:
             return os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
-    except (OSError, AttributeError):  # there is no terminal, or no job control
+    except OSError, AttributeError:  # there is no terminal, or no job control
         return False

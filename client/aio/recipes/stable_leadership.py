@@ -96,7 +96,7 @@ class StableLeadership:
         while observation is self._observation:
             try:
                 leader = await anext(observation)
-            except (Unavailable, ServiceBusy):
+            except Unavailable, ServiceBusy:
                 continue
             except StopAsyncIteration:
                 return

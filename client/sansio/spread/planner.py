@@ -143,7 +143,7 @@ class Planner:
             operation = steps.send(result)
         except StopIteration:
             pass
-        except (Unavailable, NotHeldError):  # the client reports outages and lost leases by itself
+        except Unavailable, NotHeldError:  # the client reports outages and lost leases by itself
             self._retry_soon()
         except LessorError as error:
             self._problems.add("plan", f"no shard can move, because planning has failed: {error}; still trying")

@@ -72,7 +72,7 @@ def decode_record(data: bytes) -> JobRecord:
     """Decode the contents of the register, which any client with the right could have written, or raise Malformed."""
     try:
         fields = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         fields = None
     if not isinstance(fields, dict) or fields.get("lessor_job") != FORMAT:
         raise Malformed("this is not the record of a job")

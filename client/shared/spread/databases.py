@@ -132,7 +132,7 @@ def _has_modified_objects(session: Any) -> bool:
     objects = [state.obj() for state in session.identity_map._modified.copy()]
     try:
         has_changes = any(session.is_modified(each) for each in objects if each is not None)
-    except (RuntimeError, KeyError):  # another handler is changing or flushing one of them
+    except RuntimeError, KeyError:  # another handler is changing or flushing one of them
         return True
     return has_changes or bool(getattr(session.get_transaction(), "_dirty", None))
 

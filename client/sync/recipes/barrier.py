@@ -86,7 +86,7 @@ class Barrier(Recipe):
         gate: Lease | None
         try:
             gate = self._client.acquire(self._gate, ttl=self._ttl, timeout=LEAVE_TIMEOUT_S)
-        except (AcquireTimeout, Unavailable):
+        except AcquireTimeout, Unavailable:
             gate = self._client.try_acquire(self._gate, ttl=self._ttl)
         if gate is None:
             opened = self._has_opened(round_id)

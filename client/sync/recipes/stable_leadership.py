@@ -89,7 +89,7 @@ class StableLeadership:
         while observation is self._observation:
             try:
                 leader = next(observation)
-            except (Unavailable, ServiceBusy):
+            except Unavailable, ServiceBusy:
                 continue
             except StopIteration:
                 return

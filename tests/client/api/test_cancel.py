@@ -24,7 +24,7 @@ class CancelledAt:
         self.body, self.number, self.moment = body, number, moment
         self.awaits = 0
 
-    def __await__(self) -> Generator[Any, Any, None]:
+    def __await__(self) -> Generator[Any, Any]:
         task = asyncio.current_task()
         assert task is not None
         steps = self.body.__await__()

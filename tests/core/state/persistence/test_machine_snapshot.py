@@ -475,7 +475,7 @@ def test_a_state_restored_from_tampered_records_is_consistent() -> None:  # P11
             del rows[rng.randrange(len(rows))]
         try:
             state = StateMachine.restore(dumps(parts))
-        except (Malformed, ForeignDatabase):  # the second is for a state version from the future
+        except Malformed, ForeignDatabase:  # the second is for a state version from the future
             continue
         restored += 1
         try:
