@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ..core.durations import to_seconds
 from ..core.endpoints import parse_cluster
@@ -39,10 +39,8 @@ _FLAG: Final = re.compile(r"`[^`]*`|(?<= )--[a-z-]+(?![^ ,;:.)])")
 
 _PRE_FORK_HINT: Final = "Under a server with several workers, start the node only once, in the master process"
 
-E = TypeVar("E", bound=BaseException)
 
-
-def reword(error: E) -> E:
+def reword[E: BaseException](error: E) -> E:
     """Replace the flags of `lessor serve` in an error's message with the corresponding arguments. Return the error.
 
     Call this only once for an error, because it may append a hint.

@@ -8,9 +8,11 @@ token, which keeps this one from committing.
 from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
-from typing import Final, Generic, NamedTuple
+from typing import Final, NamedTuple
 
+from ..client.aio.lease import Lease as AsyncLease
 from ..client.errors import BadRequest, LessorError
+from ..client.sync.lease import Lease
 from ..core.text import REVERTED_HELP
 from ..core.wire.resources import Resource
 from ..fencing import GuardBusy, StaleSnapshot, StaleToken
@@ -28,7 +30,6 @@ from .borrowed_leases import (
     record_commit,
 )
 from .self_waits import OpenTransaction
-from .transactions import L
 
 _DIALECTS: Final[dict[str, Dialect]] = {
     "sqlite": "sqlite",
@@ -66,7 +67,7 @@ class _Found(NamedTuple):
     last_commit: object
 
 
-class Fences(Generic[L]):
+class Fences[L: Lease | AsyncLease]:
     """The paths that one transaction has fenced."""
 
     def __init__(

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import ExitStack, nullcontext, suppress
 from functools import lru_cache, partial
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Final, cast, overload
 
 from sqlalchemy import (
     VARBINARY,
@@ -66,7 +66,6 @@ if TYPE_CHECKING:  # importing these requires greenlet
 
 __all__ = ["fence_table", "lock_transaction", "prune"]
 
-L = TypeVar("L", bound=Lease | AsyncLease)
 
 _SETUP: Final = "add lessor.adapters.sqlalchemy.fence_table(metadata) to your schema, and create or migrate it"
 _IS_VERSION_2_0: Final = __version__.startswith("2.0.")
@@ -136,13 +135,13 @@ def lock_transaction(
 
 
 @overload
-def lock_transaction(
+def lock_transaction[L: Lease | AsyncLease](
     session: Session | scoped_session[Any] | Connection, name: L, *, bind: Engine | None = ...
 ) -> L: ...
 
 
 @overload
-def lock_transaction(
+def lock_transaction[L: Lease | AsyncLease](
     session: AsyncSession | async_scoped_session[Any] | AsyncConnection, name: L, *, bind: AsyncEngine | None = ...
 ) -> Coroutine[Any, Any, L]: ...
 
@@ -387,7 +386,7 @@ def _sessions_of(session: Session | Connection) -> list[Session]:
     return [session] if isinstance(session, Session) else find_sessions(session.connection)
 
 
-def _protect(
+def _protect[L: Lease | AsyncLease](
     session: Session | Connection,
     bind: Engine | None,
     leases: TransactionLeases[L],
@@ -425,7 +424,7 @@ def _protect(
     return pairs[0][1] if acquired is None else acquired
 
 
-def _refuse_second_commit(connection: Connection, leases: list[L]) -> None:
+def _refuse_second_commit[L: Lease | AsyncLease](connection: Connection, leases: list[L]) -> None:
     """On MariaDB and MySQL, a successor could miss a second commit with the same token."""
     if connection.dialect.name not in ("mariadb", "mysql") or _is_locked(connection):
         return
@@ -480,7 +479,7 @@ class _Holder:
         return [self._lease] if self._caller is None or self._caller.is_on_stack() else []
 
 
-class _LockedTransaction(Generic[L]):
+class _LockedTransaction[L: Lease | AsyncLease]:
     """Checks the leases before a connection's transaction commits, and releases them after it has ended.
 
     SQLAlchemy's events for connections fire before the commit, so this wraps the two private methods that end every
@@ -639,7 +638,7 @@ def _call_at_end(connection: Connection, callback: Callable[[], None]) -> None:
     vars(connection).update(_commit_impl=partial(end, commit), _rollback_impl=partial(end, rollback))
 
 
-def _check_own_leases(leases: set[L]) -> None:
+def _check_own_leases[L: Lease | AsyncLease](leases: set[L]) -> None:
     for lease in leases:
         if lease in ever_borrowed:
             continue  # `Fences` checks it, for both adapters
@@ -661,7 +660,9 @@ def _check_wrapped(connection: Connection) -> None:
         raise unsupported_sqlalchemy(f"a transaction ended without {' or '.join(_WRAPPED)}")
 
 
-def _end(users: list[tuple[TransactionLeases[L], object]], release: Callable[[L], object]) -> None:
+def _end[L: Lease | AsyncLease](
+    users: list[tuple[TransactionLeases[L], object]], release: Callable[[L], object]
+) -> None:
     for leases, key in users:
         leases.end(key, release)
 

@@ -3,7 +3,7 @@
 import weakref
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ..client.aio.lease import Lease as AsyncLease
 from ..client.errors import BadRequest, LessorError, LockMisused
@@ -15,8 +15,6 @@ from ..client.sync.lease import Lease
 from ..core.text import format_name
 from ..core.wire.resources import WRITE, Resource, covers
 from .borrowed_leases import ever_borrowed, has_default_names
-
-L = TypeVar("L", bound=Lease | AsyncLease)
 
 
 def exclusive_resources(name: ResourceSpec | BaseLease) -> tuple[Resource, ...]:
@@ -42,7 +40,7 @@ class _Holder:
         return list(self._leases)
 
 
-class TransactionLeases(Generic[L]):
+class TransactionLeases[L: Lease | AsyncLease]:
     """The leases of one thread or session, each with the transactions that depend on it.
 
     Transactions share leases, so that locking a name again, even in another database, does not wait for itself.

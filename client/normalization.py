@@ -5,18 +5,16 @@ A subclass can override formatting, comparison and hashing: `f"{Job.REPORT}"` is
 """
 
 from dataclasses import is_dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ..core.wire.access import Right
 from ..core.wire.resources import Mode
-
-T = TypeVar("T")
 
 _BASE_TYPES: Final = frozenset({str, int, bytes, bool, type(None), Mode, Right})
 _WIRE_PACKAGE: Final = Mode.__module__.rpartition(".")[0]
 
 
-def normalize(value: T) -> T:
+def normalize[T](value: T) -> T:
     """Normalize a value, recursing into tuples and wire messages. Other types are left for validation to reject."""
     cls = type(value)
     converted: Any = value

@@ -6,7 +6,7 @@ This module does no I/O, so the blocking and asyncio clients share it.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from typing import Final, Generic, Protocol, TypeAlias, TypeVar, cast
+from typing import Final, Protocol, cast
 
 from ..core import limits
 from ..core.errors import BadRequest
@@ -79,10 +79,7 @@ from .normalization import normalize
 from .resources import Name, to_path
 from .views import Description, Excerpt, LeaseView, build_description, select_overlapping, to_lease_view
 
-T = TypeVar("T")
-InfoT = TypeVar("InfoT")
-
-Steps: TypeAlias = Generator[Operation, Result, T]
+type Steps[T] = Generator[Operation, Result, T]
 """A call made of several requests: it yields each operation, receives its result, and returns the outcome."""
 
 _READ_ATTEMPTS_MAX: Final = 6
@@ -104,7 +101,7 @@ class ClusterView(Protocol):
 
 
 @frozen
-class PreparedRequest(Generic[T]):
+class PreparedRequest[T]:
     """An operation, and the function that parses its result or raises if it was refused."""
 
     operation: Operation
@@ -530,7 +527,9 @@ def break_lease(token: int, reason: str) -> PreparedRequest[None]:
 # --- listings and events ---------------------------------------------------------------------------------------------
 
 
-def list_records(kind: str, namespace: str, info_type: type[InfoT], *, view: Callable[[InfoT], T]) -> Steps[list[T]]:
+def list_records[InfoT, T](
+    kind: str, namespace: str, info_type: type[InfoT], *, view: Callable[[InfoT], T]
+) -> Steps[list[T]]:
     """Fetch every page of a listing, and convert each record with `view`."""
     views: list[T] = []
     cursor = 0

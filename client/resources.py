@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Sequence
 from datetime import date
-from typing import Any, Final, TypeGuard, TypeVar
+from typing import Any, Final, TypeGuard
 
 from ..core.errors import BadRequest
 from ..core.text import format_name
@@ -13,8 +13,6 @@ from ..core.wire.commands import ClaimAny, ClaimRequest
 from ..core.wire.resources import WRITE, Mode, Resource
 from ..core.wire.validation import check_resource
 from .normalization import normalize
-
-T = TypeVar("T")
 
 Name = str | Sequence[str] | tuple[Any, ...]
 """A single name, or a path given as a sequence of segments. In a tuple, these may also be integers, UUIDs or dates."""
@@ -186,7 +184,7 @@ def flatten_resources(specs: Iterable[ResourceSpec]) -> list[Resource]:
     return [resource for spec in to_list(specs) for resource in to_resources(spec)]
 
 
-def to_list(names: Iterable[T]) -> list[T]:
+def to_list[T](names: Iterable[T]) -> list[T]:
     """Convert an iterable to a list, raising BadRequest for a bare string or a non-iterable."""
     if not _is_non_string_iterable(names):
         raise BadRequest(f"names must be a list, got {names!r:.80}")

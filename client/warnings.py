@@ -33,5 +33,5 @@ def is_first_warning(kind: str, *subject: Hashable, at_most: int | None = None) 
 
 def warn_caller(message: str, *, skip: tuple[str, ...] = ()) -> None:
     """Issue a RuntimeWarning from the nearest caller outside lessor and the packages in `skip`."""
-    level = 1 + count_frames_in(("lessor", *skip))  # `skip_file_prefixes` needs Python 3.12
+    level = 1 + count_frames_in(("lessor", *skip))
     warnings.warn(message, RuntimeWarning, stacklevel=level)

@@ -36,7 +36,7 @@ class ClientConnection:
 
 
 @value
-class Address(Generic[M_contra]):
+class Address(Generic[M_contra]):  # noqa: UP046 - no member shows the variance
     """A role on a given node. The type parameter is what the role accepts: see `core/wire/routing.py`."""
 
     node: int

@@ -10,9 +10,7 @@ attributes that it generates is first used. Running it eagerly would double the 
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, Final, TypeVar, dataclass_transform
-
-T = TypeVar("T")
+from typing import Any, Final, dataclass_transform
 
 _OPTIONS: Final = {"__init__": "init", "__repr__": "repr", "__eq__": "eq", "__hash__": "unsafe_hash"}
 """The methods that `dataclass` generates only on request, and the option that requests each."""
@@ -23,18 +21,18 @@ _FROZEN_METHODS: Final = (*_METHODS, "__setattr__", "__delattr__", "__getstate__
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def value(cls: type[T]) -> type[T]:
+def value[T](cls: type[T]) -> type[T]:
     """Turn a class into a slotted dataclass that is compared and hashed by its fields. It cannot inherit fields."""
     return _make_lazy_dataclass(cls, frozen=False)
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
-def frozen(cls: type[T]) -> type[T]:
+def frozen[T](cls: type[T]) -> type[T]:
     """Like `value`, but also enforce immutability at run time. For objects that are handed to users."""
     return _make_lazy_dataclass(cls, frozen=True)
 
 
-def _make_lazy_dataclass(cls: type[T], *, frozen: bool) -> type[T]:
+def _make_lazy_dataclass[T](cls: type[T], *, frozen: bool) -> type[T]:
     annotations = cls.__annotations__
     names = tuple(annotations)
     body = {key: item for key, item in vars(cls).items() if key not in ("__dict__", "__weakref__")}

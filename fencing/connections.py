@@ -89,7 +89,7 @@ def begin_immediate(connection: Any) -> None:
     """
     if connection.in_transaction:
         return
-    if getattr(connection, "autocommit", None) is True:  # Python 3.12+: `commit` is a no-op in this mode
+    if getattr(connection, "autocommit", None) is True:  # `commit` is a no-op in this mode
         raise NoTransaction("the connection is in autocommit mode; execute BEGIN IMMEDIATE first")
     execute(connection, "BEGIN IMMEDIATE")
 

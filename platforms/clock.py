@@ -28,8 +28,7 @@ def select_clocks(time_module: Any) -> tuple[Clock, Clock]:
     """Return the platform's two best clocks: one that excludes time spent suspended, and one that includes it."""
     raw, boottime = _find_clock(time_module, "CLOCK_MONOTONIC_RAW"), _find_clock(time_module, "CLOCK_BOOTTIME")
     if raw is None:
-        # On Windows before Python 3.13, `monotonic` has a resolution of 16 ms, so a holder could trust a lease for that
-        # long past its deadline. The performance counter is precise, and on Windows it counts time spent suspended.
+        # The performance counter is precise, and on Windows it counts time spent suspended.
         steady: Clock = getattr(time_module, "perf_counter_ns", time_module.monotonic_ns)
         return steady, boottime or steady
     if boottime is None:  # macOS, where CLOCK_MONOTONIC_RAW counts time spent suspended

@@ -6,9 +6,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import Final, NamedTuple
 
 O_BINARY: Final[int] = getattr(os, "O_BINARY", 0)
 O_NOCTTY: Final[int] = getattr(os, "O_NOCTTY", 0)
@@ -27,7 +25,7 @@ class FreeSpace(NamedTuple):
     """None if the file system has no limit."""
 
 
-def retry_while_open(operation: Callable[[], T]) -> T:
+def retry_while_open[T](operation: Callable[[], T]) -> T:
     """Run an operation on a file that other processes use too.
 
     Windows refuses to delete or replace a file that is open, and to open one that is being deleted or replaced.

@@ -11,16 +11,13 @@ that module's import lock, and hang when it needs the module. Import it on the c
 """
 
 import _thread
-import atexit
 import math
-import os
 import sys
 import threading
 import types
 from collections.abc import Callable
-from functools import partial
 from importlib import import_module
-from typing import Any, ClassVar, Final, Protocol
+from typing import Any, Final, Protocol
 
 import zmq
 
@@ -51,9 +48,6 @@ _getaddrinfo: Final[Callable[..., list[Any]]] = get_original("socket", "getaddri
 WAIT_S_MAX: Final = 0.25 if sys.platform == "win32" else math.inf
 """The longest that a caller's thread may block at a time. On Windows, Ctrl-C does not interrupt a lock or a poll."""
 
-EXIT_WAIT_MS_MAX: Final = 5_000
-"""The longest that the exit waits for threads that are starting."""
-
 
 class Thread(Protocol):
     """A started thread."""
@@ -63,35 +57,6 @@ class Thread(Protocol):
         ...
 
     def is_alive(self) -> bool: ...
-
-
-class _ExitBarrier:
-    """Keeps the interpreter from finalizing while one of our threads is starting, and refuses new ones from then on.
-
-    Before Python 3.11.6, such a thread uses freed memory and crashes the process (CPython issue 108987). Any exit
-    handler may still need threads, so the barrier closes when `atexit` drops its handlers, after running them all.
-    """
-
-    starting: ClassVar[set[object]] = set()
-    is_closed: ClassVar[bool] = False
-    _is_exiting = False  # `atexit` also drops its handlers when a program clears them
-
-    def note_exit(self) -> None:
-        self._is_exiting = True
-
-    def __del__(self) -> None:
-        if self._is_exiting:
-            _ExitBarrier.is_closed = True
-            for _ in range(EXIT_WAIT_MS_MAX):
-                if not self.starting:
-                    break
-                sleep(0.001)
-
-
-if sys.version_info < (3, 11, 6):
-    atexit.register(_ExitBarrier().note_exit)
-    if hasattr(os, "register_at_fork"):
-        os.register_at_fork(after_in_child=_ExitBarrier.starting.clear)
 
 
 def getaddrinfo(host: str, port: int | None, **options: int) -> list[Any]:
@@ -127,30 +92,16 @@ def start_thread(target: Callable[[], object], name: str, *, runs_user_code: boo
     """
     if is_threading_patched():
         return _BareThread(target)
-    ticket = object()
-    thread = threading.Thread(target=_run, args=(target, ticket), name=name, daemon=True)
+    thread = threading.Thread(target=_run, args=(target,), name=name, daemon=True)
     # The debuggers of VS Code and PyCharm suspend every thread without this mark, which would stop renewals.
     vars(thread)["pydev_do_not_trace"] = not runs_user_code
-    _start(thread.start, ticket)
+    thread.start()
     return thread
 
 
 def start_bare_thread(target: Callable[[], object]) -> None:
     """Run `target` on a native daemon thread, bypassing `threading`, whose locks the interrupted code may hold."""
-    ticket = object()
-    _start(partial(get_original("_thread", "start_new_thread"), _run, (target, ticket)), ticket)
-
-
-def _start(start: Callable[[], object], ticket: object) -> None:
-    """Start a thread, which gives its ticket back as soon as it runs."""
-    try:
-        _ExitBarrier.starting.add(ticket)  # before the check, so that the exit cannot come in between
-        if _ExitBarrier.is_closed:
-            raise RuntimeError("cannot start a thread, because the interpreter is exiting")  # noqa: TRY301
-        start()
-    except BaseException:
-        _ExitBarrier.starting.discard(ticket)
-        raise
+    get_original("_thread", "start_new_thread")(_run, (target,))
 
 
 def can_start_threads() -> bool:
@@ -172,8 +123,7 @@ def can_start_threads() -> bool:
     return seen != [get_ident()]
 
 
-def _run(target: Callable[[], object], ticket: object) -> None:
-    _ExitBarrier.starting.discard(ticket)
+def _run(target: Callable[[], object]) -> None:
     try:
         target()
     finally:

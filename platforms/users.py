@@ -4,14 +4,11 @@ Windows has access control lists instead of modes. A directory that Python creat
 which its files inherit. `stat` does not show it, and reports user and group 0 for every file.
 """
 
-import logging
 import os
 import stat
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-
-log = logging.getLogger(__name__)
 
 
 def get_user() -> tuple[int, int]:
@@ -70,13 +67,3 @@ def can_access(path: os.PathLike[str], mode: int) -> bool:
 def get_shared_mode(mode: int) -> int:
     """Return the bits of a file's mode that give access to its group and to other users."""
     return 0 if sys.platform == "win32" else mode & (stat.S_IRWXG | stat.S_IRWXO)
-
-
-def warn_unless_private(directory: os.PathLike[str]) -> None:
-    """Log a warning if creating a directory with mode 0o700 does not make it private."""
-    if sys.platform == "win32" and (sys.version_info < (3, 11, 10) or (3, 12) <= sys.version_info < (3, 12, 4)):
-        log.warning(
-            "this version of Python cannot make %s private, so other users may be able to read it; "
-            "upgrade to 3.12.4 or later, or keep it in your user profile",
-            directory,
-        )

@@ -6,7 +6,7 @@ corrupt or missing, the history starts after it.
 
 from collections.abc import Callable
 from contextlib import closing
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import sqlite_utils
 
@@ -15,8 +15,6 @@ from ..core.state.history import timeline
 from ..core.state.history.timeline import ClockSample, IntervalLog, SavedRing, parse_rows, parse_samples
 from ..core.wire.codec import dumps, loads
 from .database import Database, Row, Table, checksum
-
-T = TypeVar("T")
 
 INTERVALS_PER_ROW: Final = 500
 
@@ -110,7 +108,7 @@ def _encode_row(key: int, items: list[Any]) -> tuple[int, bytes, int]:
     return key, data, checksum(key, data)
 
 
-def _decode_row(row: Row, parse: Callable[[Any], list[T]]) -> list[T]:
+def _decode_row[T](row: Row, parse: Callable[[Any], list[T]]) -> list[T]:
     """Return the items in a row, or an empty list if the row is corrupt."""
     key, data, stored_checksum = row
     try:

@@ -6,7 +6,7 @@ The value may contain a password, so no error message repeats more of it than th
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, Self, TypeAlias
+from typing import TYPE_CHECKING, Final, Self
 from urllib.parse import unquote
 
 from ..core.errors import BadRequest
@@ -125,7 +125,7 @@ class CustomStore:
         return f"{self.name}?{'&'.join(f'{key}=***' for key in self.options)}".removesuffix("?")
 
 
-StoreSpec: TypeAlias = str | StoreFactory | PostgresqlUrl | CustomStore
+type StoreSpec = str | StoreFactory | PostgresqlUrl | CustomStore
 """Any way to select a store other than SQLite."""
 
 

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Final, Generic, Protocol, Self, TypeVar
+from typing import Final, Protocol, Self, TypeVar
 
 from ..client.ops.status import ClusterStatus, query_endpoints
 from ..client.runtime.interpreter import build_environment
@@ -57,7 +57,6 @@ class NodeHandle(Protocol):
 
 
 T = TypeVar("T")
-Handle = TypeVar("Handle", bound=NodeHandle)
 
 
 class ProcessHandle:
@@ -87,7 +86,7 @@ class ProcessHandle:
         """Send SIGSTOP and wait until it has taken effect."""
         self.process.send_signal(signal.SIGSTOP)
         if self.process.returncode is None:
-            _, status = os.waitpid(self.process.pid, os.WUNTRACED)  # macOS lacks `waitid` before Python 3.13
+            _, status = os.waitpid(self.process.pid, os.WUNTRACED)
             if not os.WIFSTOPPED(status):
                 self.process.returncode = os.waitstatus_to_exitcode(status)
 
@@ -106,7 +105,7 @@ class ProcessHandle:
         return True
 
 
-class Launcher(Generic[Handle]):
+class Launcher[Handle: NodeHandle]:
     """Owns the directory, keys and handles of nodes 1 to `size`. Callers add started nodes to `handles`."""
 
     def __init__(

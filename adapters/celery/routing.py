@@ -5,11 +5,11 @@ the result backend has already been told.
 """
 
 from collections.abc import Callable
-from typing import Any, Self, TypeAlias
+from typing import Any, Self
 
 from celery import Task
 
-Publish: TypeAlias = Callable[..., Any]
+type Publish = Callable[..., Any]
 """Sends one message, given the option `router`."""
 
 

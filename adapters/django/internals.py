@@ -1,6 +1,5 @@
 """The undocumented names of Django that the adapter needs. They are checked at first use."""
 
-import inspect
 from typing import Any, Final
 
 import django
@@ -24,18 +23,10 @@ _OTHER_NAMES: Final = (
 
 def check_internals(connection: Any) -> None:
     missing = [name for name in (*WRAPPED_METHODS, *_OTHER_NAMES) if not hasattr(connection, name)]
-    missing += list_missing_features()
+    if not hasattr(transaction.atomic(), "_from_testcase"):
+        missing.append("Atomic._from_testcase")
     if missing:
         raise incompatible(connection, f"it lacks {', '.join(missing)}")
-
-
-def list_missing_features() -> list[str]:
-    """Return what this Django lacks for finding the application's open blocks. Django 4.1 added all of it."""
-    features = {
-        "Atomic._from_testcase": hasattr(transaction.atomic(), "_from_testcase"),
-        "connections.all(initialized_only)": "initialized_only" in inspect.signature(connections.all).parameters,
-    }
-    return [name for name, exists in features.items() if not exists]
 
 
 def incompatible(connection: Any, reason: str) -> Exception:
@@ -53,10 +44,10 @@ def only_test_case_is_open(connection: Any) -> bool:
 
 
 def list_connections() -> list[Any]:
-    """Return the connections that this thread has used. Before Django 4.1, this creates the others too."""
+    """Return the connections that this thread has used."""
     if "settings" not in vars(connections):  # it has none, and asking would freeze settings that may yet change
         return []
-    return list(connections.all() if _IS_OLD_DJANGO else connections.all(initialized_only=True))
+    return list(connections.all(initialized_only=True))
 
 
 def get_databases() -> dict[str, dict[str, Any]]:
@@ -82,8 +73,6 @@ def in_atomic_block(connection: Any) -> bool:
     """Return whether the application has an `atomic` block open. Those around a TestCase do not count."""
     if not connection.in_atomic_block:
         return False
-    if _IS_OLD_DJANGO:  # it shows only whether a TestCase is running, so no block counts during one
-        return getattr(transaction.Atomic, "_ensure_durability", False)
     return not only_test_case_is_open(connection)
 
 
@@ -92,6 +81,3 @@ def in_transaction(connection: Any) -> bool:
     if connection.in_atomic_block:
         return in_atomic_block(connection)
     return connection.connection is not None and not connection.autocommit
-
-
-_IS_OLD_DJANGO: Final = bool(list_missing_features())

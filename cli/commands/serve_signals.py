@@ -30,7 +30,7 @@ class StopSignal:
         self._signum = 0
         self._is_starting = False
         self._abandoning = threading.Lock()
-        # An Event can deadlock a signal handler, and Python 3.11's SimpleQueue can miss its timeout after a stall.
+        # An Event can deadlock a signal handler.
         self._wakeup = threading.Lock()
         self._wakeup.acquire()
         signal.signal(signal.SIGTERM, self._handle)

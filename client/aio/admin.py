@@ -22,7 +22,6 @@ from ..operations import (
     Semaphore,
     Session,
     Steps,
-    T,
     Transaction,
 )
 from ..resources import Name, to_path
@@ -553,13 +552,13 @@ class AdminClient:
         result: Result = await self._connection.request(with_deadline(start, deadline_ms))
         return result
 
-    async def _run(self, request: PreparedRequest[T], deadline_ms: int | None) -> T:
+    async def _run[T](self, request: PreparedRequest[T], deadline_ms: int | None) -> T:
         return request.parse(await self._execute(request.operation, deadline_ms))
 
     def _lease_clock_ms(self) -> int:
         return self._connection.protocol.anchor.clock_ms
 
-    async def _run_steps(self, steps: Steps[T], deadline_ms: int | None) -> T:
+    async def _run_steps[T](self, steps: Steps[T], deadline_ms: int | None) -> T:
         operation = next(steps)
         while True:
             try:

@@ -2,15 +2,12 @@
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TypeVar
 
 from ...core.text import format_name
 from ..shared.once import log
 
-R = TypeVar("R")
 
-
-async def warn_if_cancelled(work: Awaitable[R], path: tuple[str, ...]) -> R:
+async def warn_if_cancelled[R](work: Awaitable[R], path: tuple[str, ...]) -> R:
     try:
         return await work
     except asyncio.CancelledError:

@@ -6,7 +6,7 @@ import weakref
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 import zmq
 
@@ -14,7 +14,7 @@ from ...platforms import native
 from ...platforms.modules import get_loaded
 from ...transport.waker import make_waker
 
-FailureCallback: TypeAlias = Callable[[BaseException], object]
+type FailureCallback = Callable[[BaseException], object]
 
 LOOP_CHECK_INTERVAL_S: Final = 1.0
 """How often a polling thread checks that its loop has not been closed."""

@@ -2,13 +2,14 @@
 
 import asyncio
 from contextlib import suppress
+from typing import Any
 
 from ..durations import Duration, to_milliseconds
-from ..shared.spread.spread_host import BaseShard, Name_co
+from ..shared.spread.spread_host import BaseShard
 from .lease import Lease
 
 
-class Shard(BaseShard[Name_co]):
+class Shard[N = Any](BaseShard[N]):
     """A shard that this process is running. Each call of a handler gets a new one.
 
     The handler is cancelled when `active` becomes false.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import inspect  # asyncio only
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypeAlias, TypeVar
 
 from ..durations import Duration
 from ..errors import BadRequest
@@ -16,10 +15,8 @@ from .lease_client import LeaseClient
 from .shard import Shard
 from .spread_runner import SpreadRunner
 
-T = TypeVar("T")
-
 # mypy infers T only if the union has a single `Callable`.
-Shards: TypeAlias = (
+type Shards[T] = (
     Iterable[T]
     | Callable[
         [],
@@ -31,7 +28,7 @@ Shards: TypeAlias = (
 """The names of the shards, or a function that returns them."""
 
 
-async def spread(
+async def spread[T](
     name: Name,
     shards: Shards[T],
     handler: Callable[[Shard[T]], Awaitable[object]],

@@ -15,13 +15,11 @@ will release.
 import os
 import weakref
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from ...platforms import native
 from ...platforms.posix import register_at_fork
 from ...transport import resolver
-
-W = TypeVar("W")
 
 _fork_hooks: list[Callable[[], None]] = [resolver.reset_after_fork]
 """Hooks that run first in the child, mainly to replace locks that a thread in the parent may have been holding."""
@@ -74,7 +72,7 @@ def _cleanup_if_owner(pid: int, cleanup: Callable[[], object]) -> None:
         retain_for_parent(cleanup)
 
 
-def register_fork_reset(owner: W, *, reset: Callable[[W], None]) -> None:
+def register_fork_reset[W](owner: W, *, reset: Callable[[W], None]) -> None:
     """Call `reset(owner)` in the child after every fork, for as long as `owner` is alive."""
     check_fork()  # otherwise an owner created in the child would be mistaken for the parent's
     _fork_resets[owner] = reset

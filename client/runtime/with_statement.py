@@ -15,16 +15,16 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from types import CodeType, FrameType, MethodType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
-CallSite: TypeAlias = tuple[int, CodeType, int]
+type CallSite = tuple[int, CodeType, int]
 """A frame's ID, code and instruction offset. Unlike the frame, it does not keep the function's locals alive."""
 
 EXIT_STACKS: Final = (ExitStack.enter_context.__code__, AsyncExitStack.enter_async_context.__code__)
 """The callers of `__enter__` that pass for a `with` statement, although they may exit at any later time."""
 
 _LOOKUP_HELPERS: Final = frozenset({"_lookup_special", "_descriptor_get"})
-"""The functions through which `ExitStack` looks up `__exit__` since Python 3.15."""
+"""The functions through which `ExitStack` looks up `__exit__`."""
 
 
 class _ExitLookups(threading.local):

@@ -6,7 +6,7 @@ replaces its connections, once the topics that it no longer needs have become ex
 """
 
 from collections.abc import Hashable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from ...transport.topics import list_prefixes
 
@@ -24,10 +24,8 @@ STRAYS_MAX: Final = 1_000
 STRAYS_PER_WATCH: Final = 20
 """How many messages for closed watches are cheaper than new connections, after which each watch polls a few times."""
 
-W = TypeVar("W", bound=Hashable)
 
-
-class FeedTopics(Generic[W]):
+class FeedTopics[W: Hashable]:
     """The topics of a client's watches, and the subscriptions that its connections have made for them."""
 
     def __init__(self) -> None:

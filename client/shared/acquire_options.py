@@ -1,7 +1,7 @@
 """The arguments of `acquire`, validated and converted to wire units."""
 
 from dataclasses import replace
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 from ...core import limits
 from ...core.value import value
@@ -15,8 +15,6 @@ from ..normalization import normalize
 from ..resources import ResourceSpec, to_resources
 from ..sansio.records import DEFAULT_TERMS, LeaseTerms
 from .notify import LossAction, check_on_lost
-
-L = TypeVar("L")
 
 
 class NoName:
@@ -41,7 +39,7 @@ class AlreadyMarked(Exception):
 
 
 @value
-class AcquireOptions(Generic[L]):
+class AcquireOptions[L]:
     """What to acquire, and how to hold it. `L` is the class of the lease that `on_lost` receives."""
 
     resources: tuple[Resource, ...]
@@ -86,7 +84,7 @@ def parse_blocking(*, blocking: bool, timeout: Duration | None) -> Duration | No
     return None if timeout == -1 else timeout
 
 
-def parse_acquire_options(
+def parse_acquire_options[L](
     name: ResourceSpec | NoName,
     ttl: Duration | None,
     timeout: Duration | None,

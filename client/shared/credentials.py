@@ -2,7 +2,6 @@
 
 import os
 from pathlib import Path
-from typing import TypeAlias
 
 from ...transport.security.keys import (
     SECRET_FILE_VARIABLE,
@@ -17,7 +16,7 @@ from ..errors import BadRequest
 from ..normalization import normalize
 from .settings import KEY_VARIABLE, WITHHELD_KEY
 
-KeyFile: TypeAlias = str | os.PathLike[str] | None
+type KeyFile = str | os.PathLike[str] | None
 
 
 def load_credentials(key: KeyFile = None) -> Credentials | None:

@@ -91,7 +91,7 @@ def parse_pool(names: Iterable[Name]) -> Pool:
     items = tuple(to_list(names))
     try:
         seen, spelling = _spell(items)
-        return _parse_cached(items, spelling if all(map(operator.is_, items, seen)) else repr(items))
+        return _parse_cached(items, spelling if all(map(operator.is_, items, seen, strict=False)) else repr(items))
     except TypeError:  # a path may be a list, which has no hash
         return Pool(items)
 

@@ -1,6 +1,6 @@
 """Keeps unrelated asyncio tasks from sharing a blocking reentrant lock, which would take their thread for its owner.
 
-A task that the holder starts works on its behalf, as that of `asyncio.wait_for` does, so it may re-enter the lock.
+A task that the holder starts works on its behalf, so it may re-enter the lock.
 """
 
 import weakref

@@ -23,7 +23,6 @@ from ..operations import (
     Semaphore,
     Session,
     Steps,
-    T,
     Transaction,
 )
 from ..resources import Name, to_path
@@ -518,13 +517,13 @@ class AdminClient:
         result: Result = self._connection.request(with_deadline(start, deadline_ms))
         return result
 
-    def _run(self, request: PreparedRequest[T], deadline_ms: int | None) -> T:
+    def _run[T](self, request: PreparedRequest[T], deadline_ms: int | None) -> T:
         return request.parse(self._execute(request.operation, deadline_ms))
 
     def _lease_clock_ms(self) -> int:
         return self._connection.protocol.anchor.clock_ms
 
-    def _run_steps(self, steps: Steps[T], deadline_ms: int | None) -> T:
+    def _run_steps[T](self, steps: Steps[T], deadline_ms: int | None) -> T:
         operation = next(steps)
         while True:
             try:

@@ -1,11 +1,13 @@
 """What a handler of the blocking `spread` is given."""
 
+from typing import Any
+
 from ..durations import Duration, to_milliseconds
-from ..shared.spread.spread_host import BaseShard, Name_co
+from ..shared.spread.spread_host import BaseShard
 from .lease import Lease
 
 
-class Shard(BaseShard[Name_co]):
+class Shard[N = Any](BaseShard[N]):
     """A shard that this process is running. Each call of a handler gets a new one.
 
     `Shard[str]` is a shard whose name is a string. In a bare `Shard`, the name's type is `Any`.

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable
-from typing import TypeAlias, TypeVar
 
 from ..durations import Duration
 from ..errors import BadRequest
@@ -16,14 +15,12 @@ from .lease_client import LeaseClient
 from .shard import Shard
 from .spread_runner import SpreadRunner
 
-T = TypeVar("T")
-
 # mypy infers T only if the union has a single `Callable`.
-Shards: TypeAlias = Iterable[T] | Callable[[], Iterable[T] | None]
+type Shards[T] = Iterable[T] | Callable[[], Iterable[T] | None]
 """The names of the shards, or a function that returns them."""
 
 
-def spread(
+def spread[T](
     name: Name,
     shards: Shards[T],
     handler: Callable[[Shard[T]], object],

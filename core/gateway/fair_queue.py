@@ -2,17 +2,15 @@
 
 from collections import OrderedDict, deque
 from collections.abc import Iterator
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from .. import limits
-
-T = TypeVar("T")
 
 _PACKET_OVERHEAD_BYTES: Final = 1_000
 """The approximate memory of a queued packet without its content, if it is the only one of its connection."""
 
 
-class FairQueue(Generic[T]):
+class FairQueue[T]:
     """The packets that a gateway has received but not decoded. Those of one connection stay in order (P7).
 
     A socket yields one packet per connection and round. While others send full packets, a round takes seconds on a slow

@@ -5,7 +5,7 @@ of a snapshot. Every other request is answered with the node's status, and the o
 """
 
 from dataclasses import replace
-from typing import TypeAlias, assert_never
+from typing import assert_never
 
 from ..effects import ClientConnection, Effects
 from ..errors import BadRequest
@@ -28,7 +28,7 @@ from ..wire.requests import ChangeMember, FetchBackup, InitCluster, StatusReques
 from ..wire.routing import to_learner, to_proposer
 from .status import StatusReporter
 
-OperatorRequest: TypeAlias = StatusRequest | TransferLeadership | ChangeMember | InitCluster | FetchBackup
+OperatorRequest = StatusRequest | TransferLeadership | ChangeMember | InitCluster | FetchBackup
 
 
 class OperatorService:

@@ -2,7 +2,7 @@
 
 from bisect import bisect_left, insort
 from collections import OrderedDict
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from .. import limits
 from ..effects import ClientConnection
@@ -10,7 +10,7 @@ from ..wire.commands import ClaimRequest
 from ..wire.requests import Request
 from ..wire.resources import OBSERVE, READ
 
-_Line: TypeAlias = tuple[str, tuple[str, ...], bool, bool] | str
+type _Line = tuple[str, tuple[str, ...], bool, bool] | str
 """A namespace, a path, whether the claims are for paths below that one, and whether they only read; or one of these:"""
 _ALL, _LARGE = "all claims", "claims that are too large to compare"
 

@@ -6,7 +6,7 @@ in the meantime, because the lease tables cannot save it.
 """
 
 from collections.abc import Callable, Generator
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeVar
 
 from .. import limits
 from ..effects import Effects
@@ -19,7 +19,7 @@ from ..wire.messages import BeginInstall, DropRecords, StageRecords
 
 T = TypeVar("T")
 
-_Slices: TypeAlias = Generator[None, None, T]
+type _Slices[T] = Generator[None, None, T]
 
 PASS_BYTES: Final = 32
 """What one pass over a record in memory counts as, in a slice of `INSTALL_SLICE_BYTES`."""

@@ -97,7 +97,7 @@ class _Same:
         return isinstance(other, _Same) and other.items is self.items
 
 
-def cache_recurring(function: Callable[..., T]) -> Callable[..., T]:
+def cache_recurring[T](function: Callable[..., T]) -> Callable[..., T]:
     """Cache a pure function whose first argument is the value of a field that `recurs`."""
     cached = lru_cache(_RECURRING_CACHED)(lambda key, *others: function(key.items, *others))
     return lambda items, *rest: cached(_Same(items), *rest) if len(items) > _INLINE_MAX else function(items, *rest)

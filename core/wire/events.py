@@ -6,7 +6,7 @@ The kinds of event, and the sets of kinds that other modules decide by, are all 
 """
 
 from collections.abc import Iterable, Iterator
-from typing import Annotated, Final, Literal, TypeAlias, get_args
+from typing import Annotated, Final, Literal, get_args
 
 from .. import limits
 from ..errors import Malformed
@@ -17,7 +17,7 @@ from .codec import MaxBytes, MaxItems, dumps, from_list, loads, to_list, wire
 from .commands import Holder, Namespace, Reason
 from .resources import Path
 
-EventKind: TypeAlias = Literal[
+EventKind = Literal[
     "session_opened",
     "session_closed",
     "session_expired",
@@ -59,7 +59,7 @@ and `marks_cleared` follows the `unmarked` events for marks that an operator cle
 
 KINDS: Final[tuple[EventKind, ...]] = get_args(EventKind)
 
-Ending: TypeAlias = Literal["released", "expired", "broken", "cancelled", "timed_out"]
+Ending = Literal["released", "expired", "broken", "cancelled", "timed_out"]
 """The kinds that end a claim, whether it is granted or still waiting."""
 
 CLAIM_END_KINDS: Final[tuple[Ending, ...]] = get_args(Ending)
@@ -199,7 +199,7 @@ class RenewalRun:
             )
 
 
-EventOrRun: TypeAlias = Event | RenewalRun
+EventOrRun = Event | RenewalRun
 
 
 def count_events(item: EventOrRun) -> int:

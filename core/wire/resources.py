@@ -42,7 +42,7 @@ class Mode(enum.IntEnum):
 
 
 WRITE, READ, COUNT, OBSERVE = Mode
-"""Aliases for the hot path: in Python 3.11, looking up an enum member costs as much as a function call."""
+"""Aliases for the hot path: a global is quicker to look up than an enum member."""
 
 
 @wire(43)

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 __all__ = ["ENTRY_POINT_GROUP", "KEY_BYTES_MAX", "VALUE_BYTES_MAX", "KeyValueStore", "StoreConfig", "StoreFactory"]
 
@@ -83,5 +83,5 @@ class StoreConfig:
     options: Mapping[str, str] = field(default_factory=dict, repr=False)  # may hold passwords
 
 
-StoreFactory: TypeAlias = Callable[[StoreConfig], KeyValueStore]
+type StoreFactory = Callable[[StoreConfig], KeyValueStore]
 """A class or function that opens a store, creating it if necessary. A node calls it once, when it starts."""

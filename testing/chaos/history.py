@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from ...platforms.clock import continuous_ns
 
@@ -332,8 +332,6 @@ RECORD_KINDS: Final[dict[type[Record], str]] = {
 """The `kind` that identifies each record type in a history file. Do not change these when renaming a class."""
 RECORD_TYPES: Final = {kind: record_type for record_type, kind in RECORD_KINDS.items()}
 
-T = TypeVar("T")
-
 
 class Recorder:
     """Writes records to a new history file. Thread-safe."""
@@ -385,7 +383,7 @@ def read_history(paths: Iterable[Path]) -> list[Record]:
     return [record for path in paths for record in _read_file(path)]
 
 
-def select(history: Iterable[Record], record_type: type[T]) -> list[T]:
+def select[T](history: Iterable[Record], record_type: type[T]) -> list[T]:
     """Return the records of one type.
 
     >>> select([FeedGap("a", 1, 2), ProcessExit("b")], ProcessExit)

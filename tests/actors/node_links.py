@@ -126,16 +126,16 @@ class NodeLinks:
             until(lambda multipart=multipart: send(sender_socket, multipart), "the connection", interval=0.002)  # type: ignore[misc]
         batch: list[Any] = []
         read = self.links.make_reader(self.ports[role], role)
-        sentinel = encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [PEER_MESSAGES[role][0]])
+        marker = encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [PEER_MESSAGES[role][0]])
         assert send(
-            sender_socket, [encode_header(Header(self.links.policy.bound_cluster)), sentinel]
-        )  # once the sentinel arrives, all earlier messages have been read
+            sender_socket, [encode_header(Header(self.links.policy.bound_cluster)), marker]
+        )  # once the marker arrives, all earlier messages have been read
 
-        def has_sentinel() -> bool:
+        def has_marker() -> bool:
             read(batch)
             return PEER_MESSAGES[role][0] in batch[-1:]
 
-        until(has_sentinel, "the last message", interval=0.002)
+        until(has_marker, "the last message", interval=0.002)
         sender_socket.close()
         return batch[:-1]
 

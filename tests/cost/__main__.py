@@ -14,8 +14,8 @@ from . import budget
 from .startup import measure_startup
 from .workload import measure
 
-PYTHON = (3, 11)
-"""Counts depend on the version: from 3.12, a comprehension is not a call."""
+PYTHON = (3, 15)
+"""Counts depend on the version, since they include the standard library."""
 
 ADVICE = f"""
 A count has risen by more than {budget.TOLERANCE:.0%}. To find the new calls or imports, compare the output of

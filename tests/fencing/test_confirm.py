@@ -3,7 +3,6 @@
 import asyncio
 import pickle
 import sqlite3
-import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
@@ -381,9 +380,7 @@ def test_postgresql_also_rejects_writes_after_an_ignored_error(
     assert db.log() == []
 
 
-SQLITE_MODES: list[dict[str, Any]] = [{}, {"isolation_level": None}]
-if sys.version_info >= (3, 12):
-    SQLITE_MODES += [{"autocommit": True}, {"autocommit": False}]
+SQLITE_MODES: list[dict[str, Any]] = [{}, {"isolation_level": None}, {"autocommit": True}, {"autocommit": False}]
 
 
 @on_sqlite

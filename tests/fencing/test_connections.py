@@ -3,7 +3,6 @@
 import asyncio
 import pickle
 import sqlite3
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -61,23 +60,9 @@ def assert_refused(guard, connection, remedy):
 # --- autocommit ------------------------------------------------------------------------------------------------------
 
 
-class Autocommitting(sqlite3.Connection):
-    """Behaves as `autocommit=True` does since Python 3.12."""
-
-    autocommit = True
-
-    def commit(self):
-        pass
-
-    def rollback(self):
-        pass
-
-
 def connect_in_autocommit_mode(database, driver):
     if driver == "sqlite3":
-        modern = sys.version_info >= (3, 12)
-        mode = {"autocommit": True} if modern else {"factory": Autocommitting, "isolation_level": None}
-        return sqlite3.connect(database.name, **mode)
+        return sqlite3.connect(database.name, autocommit=True)
     if driver == "pymysql":
         connection = database.connect()
         connection.autocommit(True)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -50,8 +50,6 @@ pytestmark = pytest.mark.deep
 
 HELD, WAITING = ClaimPhase.HELD, ClaimPhase.WAITING
 
-T = TypeVar("T")
-
 
 @pytest.fixture(autouse=True, params=["real nodes"])
 def service() -> None:
@@ -77,7 +75,7 @@ def execute(client: lessor.Client, operation: Operation) -> Any:
     return client._execute(operation)
 
 
-def run(client: lessor.Client, steps: holders.Steps[T]) -> T:
+def run[T](client: lessor.Client, steps: holders.Steps[T]) -> T:
     """Run a client call that consists of several operations."""
     operation = next(steps)
     try:

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 WARNINGS_AS_ERRORS = ("-W", "error", "-W", "ignore:This process (pid=:DeprecationWarning")
-"""Interpreter options. Python 3.12 and later warn about any fork in a process with threads, so that is exempt."""
+"""Interpreter options. Python warns about any fork in a process with threads, so that is exempt."""
 
 
 @contextmanager
@@ -33,7 +33,7 @@ def default_signal_handling() -> Iterator[None]:
 
 
 ALLOW_FORK = ("-W", "ignore:This process:DeprecationWarning")
-"""Interpreter options for a program that forks with threads running, which Python 3.12 and later warn about."""
+"""Interpreter options for a program that forks with threads running, which Python warns about."""
 
 
 def read_program(test_file: str, name: str) -> str:

@@ -30,7 +30,6 @@ def extract_release(release, directory):
     if exported.returncode:
         pytest.skip(f"this checkout does not contain release {release}")
     with tarfile.open(fileobj=BytesIO(exported.stdout)) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has no filters
         archive.extractall(directory)
     return directory / "src"
 

@@ -3,14 +3,13 @@
 import os
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 MAX_PAUSE_S = 2.0
 
 
-def until(predicate: Callable[[], T | None], description: str, *, timeout: float = 60.0, interval: float = 0.02) -> T:
+def until[T](
+    predicate: Callable[[], T | None], description: str, *, timeout: float = 60.0, interval: float = 0.02
+) -> T:
     """Poll until `predicate` returns a truthy value, and return it. Fail after `timeout` seconds.
 
     The last poll happens after the deadline, so that a stalled machine does not cause a false failure. An expensive

@@ -442,7 +442,7 @@ def nothing_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[No
         pass  # creates everything that a process creates only once
     before = _left()
     yield
-    until(lambda: all(map(operator.le, _left(), before)), "the threads and files to be gone")
+    until(lambda: all(map(operator.le, _left(), before, strict=True)), "the threads and files to be gone")
     assert list(tmp_path.iterdir()) == []
 
 

@@ -222,7 +222,7 @@ def _parse_private(lines: Sequence[str], source: Path | str, malformed: str) -> 
         parts = lines[0].split(":")[1:]
         if not all(map(is_key, parts[1:])):
             raise BadRequest(malformed)
-        lines = list(map("{} {}".format, chain(("name", "secret"), repeat(SERVICE)), parts))
+        lines = list(map("{} {}".format, chain(("name", "secret"), repeat(SERVICE)), parts, strict=False))
     fields: dict[str, list[str]] = {"name": [], "secret": [], SERVICE: []}
     for line in lines:
         label, _, value = line.partition(" ")

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, TypeVar
 
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
@@ -23,14 +23,14 @@ def accepts_stale(request: Request) -> bool:
 
 
 @dataclass(slots=True)
-class _Entry(Generic[T]):
+class _Entry[T]:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     value: T | None = None
     fetched_at: float = 0.0
     expires_at: float = 0.0
 
 
-class TtlCache(Generic[T]):
+class TtlCache[T]:
     """Caches responses by key. Concurrent callers share one fetch."""
 
     def __init__(self) -> None:

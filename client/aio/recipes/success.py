@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Sequence
 from functools import partial
-from typing import TypeVar
 
 from ....core.text import format_name
 from ...shared.once import TransactionWatch, ensure_done
@@ -12,10 +11,8 @@ from ..lease import Lease
 from ..lease_client import LeaseClient
 from .markers import make_mark_claim, read_wall_ms
 
-R = TypeVar("R")
 
-
-async def run_to_success(call: partial[Awaitable[R]], lease: Lease) -> R:
+async def run_to_success[R](call: partial[Awaitable[R]], lease: Lease) -> R:
     """Call a job's function, and raise unless its work is done and committed."""
     try:
         async with TransactionWatch():

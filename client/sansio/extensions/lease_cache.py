@@ -16,14 +16,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from ....core import limits
 from ....core.wire.resources import Resource
 from ..protocol import Protocol
 from ..records import LeaseRecord
-
-L = TypeVar("L")
 
 REVIEW_INTERVAL_MS_MIN: Final = 20
 """The shortest interval between checks on a lease that is in use."""
@@ -39,7 +37,7 @@ class Turn:
 
 
 @dataclass(slots=True, eq=False)
-class _Entry(Generic[L]):
+class _Entry[L]:
     lease: L
     record: LeaseRecord
     resources: tuple[Resource, ...]  # as granted; a block may downgrade the lease
@@ -48,7 +46,7 @@ class _Entry(Generic[L]):
     retired: bool = False  # it serves no further block
 
 
-class LeaseCache(Generic[L]):
+class LeaseCache[L]:
     """Shares one lease at a time among consecutive blocks. `L` is the object that the blocks receive."""
 
     def __init__(

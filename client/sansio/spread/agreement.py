@@ -6,7 +6,7 @@ the replicas that still list them, and move other shards to even out loads that 
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import Final, TypeAlias
+from typing import Final
 
 from .formats import Key, Phase, ReplicaId
 from .plan import Member
@@ -14,7 +14,7 @@ from .plan import Member
 AGREEMENT_MS: Final = 6_000
 """How long a change waits for the other replicas, which call their functions every five seconds."""
 
-Keys: TypeAlias = tuple[Key, ...]
+type Keys = tuple[Key, ...]
 
 
 class Agreement:

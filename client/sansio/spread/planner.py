@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable, Generator
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from ....core.errors import LessorError, Malformed
 from ....core.wire.commands import Describe, Operation
@@ -23,9 +23,7 @@ from .host import Host, Terms
 from .plan import Assignment, Member, make_plan
 from .problems import Problems
 
-T = TypeVar("T")
-
-Steps: TypeAlias = Generator[Operation, Any, T]
+type Steps[T] = Generator[Operation, Any, T]
 """Yields requests, and is sent their results or errors."""
 
 TTL_MS: Final = 5_000
@@ -268,7 +266,7 @@ def _find_replacements(members: list[ClaimInfo]) -> set[int]:
     return found
 
 
-def _request(request: PreparedRequest[T]) -> Steps[T]:
+def _request[T](request: PreparedRequest[T]) -> Steps[T]:
     result = yield request.operation
     if isinstance(result, LessorError):
         raise result

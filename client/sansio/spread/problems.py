@@ -1,7 +1,7 @@
 """Reports what goes wrong in a replica. One cause can affect 10,000 shards, and last for hours."""
 
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final
 
 from ....core.text import format_name
 from ..extensions.alarm import Alarm
@@ -16,7 +16,7 @@ REPEAT_MS: Final = 30_000
 NAMES_MAX: Final = 10
 """How many shards a warning names. It counts the others."""
 
-Problem: TypeAlias = tuple[str, str]
+type Problem = tuple[str, str]
 """The kind of a problem, and its text."""
 
 

@@ -1,7 +1,5 @@
 """The result of reading all the work."""
 
-from typing import TypeAlias
-
 from ....core.value import frozen
 from ...overview import Throttle
 from .jobs import JobStatus
@@ -28,7 +26,7 @@ class LimitStatus:
         return State.THROTTLING
 
 
-Work: TypeAlias = JobStatus | SpreadStatus | LimitStatus
+type Work = JobStatus | SpreadStatus | LimitStatus
 
 
 @frozen

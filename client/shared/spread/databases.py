@@ -18,12 +18,12 @@ from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar, copy_context
 from copy import copy
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 from ....platforms.modules import get_loaded
 from ...errors import LockMisused
 
-OnError: TypeAlias = Callable[[BaseException], None]
+type OnError = Callable[[BaseException], None]
 
 _commit_check: ContextVar[Callable[[Any], None] | None] = ContextVar("lessor_commit_check", default=None)
 
@@ -158,8 +158,7 @@ def _close_connections(on_error: OnError) -> None:
     connections = get_loaded("django.db", "connections")
     if connections is None or not sys.modules["django.conf"].settings.configured:
         return
-    options = {"initialized_only": True} if sys.modules["django"].VERSION >= (4, 1) else {}
-    for connection in connections.all(**options):
+    for connection in connections.all(initialized_only=True):
         if _is_private(connection):
             _attempt(connection.close, on_error)  # this also rolls back an atomic block that was left open
 

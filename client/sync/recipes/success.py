@@ -3,7 +3,6 @@
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TypeVar
 
 from ....core.text import format_name
 from ...shared.once import TransactionWatch, ensure_done
@@ -13,10 +12,8 @@ from ..lease import Lease
 from ..lease_client import LeaseClient
 from .markers import make_mark_claim, read_wall_ms
 
-R = TypeVar("R")
 
-
-def run_to_success(call: partial[R], lease: Lease) -> R:
+def run_to_success[R](call: partial[R], lease: Lease) -> R:
     """Call a job's function, and raise unless its work is done and committed."""
     try:
         with TransactionWatch():

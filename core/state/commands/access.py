@@ -8,7 +8,6 @@ Labels such as P1 refer to docs/reference/guarantees.md.
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from ... import limits
 from ...permissions import Lookup, Requirement, find_job, find_unmet_requirement, is_satisfied
@@ -41,7 +40,6 @@ from .backlog import Backlog
 Visibility = Callable[[str, tuple[str, ...]], bool]
 """A predicate that decides whether a client may see a given namespace and path."""
 
-T = TypeVar("T")
 
 NO_RULE = AccessRule((), ())
 
@@ -258,5 +256,5 @@ def _merge(old: int, update: int) -> int:
     return old if update == UNCHANGED else update
 
 
-def _union(first: tuple[T, ...], second: tuple[T, ...]) -> tuple[T, ...]:
+def _union[T](first: tuple[T, ...], second: tuple[T, ...]) -> tuple[T, ...]:
     return tuple(dict.fromkeys((*first, *second)))

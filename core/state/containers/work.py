@@ -1,13 +1,13 @@
 """Counts the work of a query, and splits long loops into slices. See `queries.scheduler`."""
 
 from collections.abc import Generator, Iterator, Sequence
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeVar
 
 from ... import limits
 
 T = TypeVar("T")
 
-Sliced: TypeAlias = Generator[None, None, T]
+type Sliced[T] = Generator[None, None, T]
 """A computation that yields between slices. Log entries may be applied at each yield, so it must not be in the middle
 of iterating over the state."""
 

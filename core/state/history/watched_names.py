@@ -7,7 +7,7 @@ revision. The notes outlast the events in memory, so the watch of a quiet name n
 from collections import OrderedDict
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from ...wire.commands import ReadEvents
 from ...wire.events import EventOrRun, RenewalRun
@@ -24,7 +24,7 @@ REVISIONS_PER_NAME_MAX: Final = 8
 UNREAD_REVISIONS_MAX: Final = 200_000
 """A name is forgotten if it is not read for this many revisions. A watch reads its name every five seconds."""
 
-Name: TypeAlias = tuple[str, tuple[str, ...], bool]
+type Name = tuple[str, tuple[str, ...], bool]
 
 
 @dataclass(slots=True)

@@ -7,14 +7,12 @@ import bisect
 import itertools
 from collections.abc import Callable, Iterator
 from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from ... import limits
 from ...wire.results import ClaimInfo, ClaimPage, ClaimPhase
 from ..containers.work import Meter
 from ..records import ClaimRecord
-
-T = TypeVar("T")
 
 
 def numbers_after(numbers: list[int], after: int) -> Iterator[int]:
@@ -35,7 +33,7 @@ def limit_by_paths(claims: list[ClaimRecord], count: int) -> list[ClaimRecord]:
     return claims[: max(1, bisect.bisect_right(totals, count))]
 
 
-def paginate(
+def paginate[T](
     numbers: Iterator[int],
     find: Callable[[int], Any],
     namespace: str,

@@ -1,7 +1,7 @@
 """An in-memory table of records that tracks their size and which ones have changed since the last save."""
 
 from collections.abc import Iterator
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from ... import limits
 from ..quotas.size import StateSize, record_bytes
@@ -12,9 +12,6 @@ class Numbered(Protocol):
     """A record with a number. Numbers are assigned in creation order."""
 
     number: int
-
-
-R = TypeVar("R", bound=Numbered)
 
 
 class ChangeTracker(dict[int, None]):
@@ -31,7 +28,7 @@ class ChangeTracker(dict[int, None]):
         self.dirty[number] = None
 
 
-class Table(Generic[R]):
+class Table[R: Numbered]:
     """Records of one type, indexed by number and by a key such as (namespace, path)."""
 
     def __init__(self, size: StateSize) -> None:

@@ -78,4 +78,4 @@ outcome["outside"] = {name: attempt(use) for name, use in USES.items()}
 assert unittest.TestSuite([Case()]).run(unittest.TestResult()).wasSuccessful()
 with override_settings(LESSOR={"NAMESPACE": "shop"}):
     outcome["setting"] = [attempt(use) for use in (lessor.connect, lambda: asyncio.run(lock_in_task()))]
-print(json.dumps(outcome | {"version": django.__version__}))
+print(json.dumps(outcome))

@@ -186,7 +186,6 @@ def test_arguments_are_validated_before_the_name_is_known(kind: str) -> None:
         DECORATORS[kind](lambda: "x", data="text")
 
 
-@pytest.mark.skipif(not hasattr(inspect, "markcoroutinefunction"), reason="needs Python 3.12")
 @pytest.mark.parametrize("kind", DECORATORS)
 def test_the_blocking_api_refuses_a_coroutine_marker_unless_it_was_copied(kind: str) -> None:
     marked = inspect.markcoroutinefunction(lambda: asyncio.ensure_future(asyncio.sleep(0)))

@@ -156,7 +156,6 @@ def test_a_statement_is_freed_with_its_bound_exit() -> None:
     assert statement() is None
 
 
-@pytest.mark.skipif(sys.version_info < (3, 13), reason="older versions always have the GIL")
 def test_the_gil_is_enabled() -> None:
     assert sys._is_gil_enabled(), "the client has not been checked on a free-threaded build"
 

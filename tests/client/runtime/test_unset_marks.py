@@ -25,8 +25,6 @@ PROGRAM = Path(__file__).with_name("programs") / "finish_in_an_outage.py"
 WAYS = (
     "script closed_client dropped_client ended_loop closed_asyncio_client stopped_loop forked_worker spawned_worker"
 ).split()
-if sys.version_info < (3, 12):  # later versions join a worker's threads before its finalizers, or start none by then
-    WAYS.append("late_thread")
 
 
 @pytest.fixture

@@ -5,7 +5,6 @@ import multiprocessing
 import os
 import signal
 import sys
-import threading
 from concurrent.futures import ProcessPoolExecutor
 
 import lessor
@@ -70,18 +69,6 @@ def stopped_loop():
 
 def forked_worker():
     (worker := multiprocessing.get_context("fork").Process(target=script)).start()
-    worker.join()
-
-
-def late_thread():
-    def run_after_the_finalizers():
-        threading.main_thread().join()
-        script()
-
-    def target():
-        threading.Thread(target=run_after_the_finalizers).start()
-
-    (worker := multiprocessing.get_context("fork").Process(target=target)).start()
     worker.join()
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, fields, replace
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, TombstoneRecord
@@ -15,7 +15,6 @@ from lessor.core.wire.traits import IDEMPOTENT
 if TYPE_CHECKING:
     from ...world import World
 
-T = TypeVar("T", ClaimRecord, TombstoneRecord, RegisterRecord)
 
 PathKey = tuple[str, tuple[str, ...]]
 """Namespace and path."""
@@ -26,7 +25,7 @@ _VALUES = {
 }
 
 
-def _copy(record: T) -> T:
+def _copy[T: (ClaimRecord, TombstoneRecord, RegisterRecord)](record: T) -> T:
     """Return a copy of a record, in a fifth of the time of `copy.copy`."""
     return type(record)(*_VALUES[type(record)](record))
 

@@ -1,0 +1,36 @@
+"""Plain locks and their checks work without the app."""
+
+import json
+import subprocess
+import sys
+import uuid
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+
+def run_program(name: str, *arguments: str) -> Any:
+    """Return what a program prints as JSON."""
+    done = subprocess.run(
+        [sys.executable, Path(__file__).with_name("programs") / name, *arguments],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+@pytest.mark.slow
+def test_the_checks_need_no_app(node: Any) -> None:
+    uses = ("block", "release", "once")
+    assert run_program("django_without_app.py", node.endpoints, uuid.uuid4().hex) == {
+        "imported early": [],
+        "in atomic": dict.fromkeys(uses, "LockMisused"),
+        "rows": 0,
+        "outside": dict.fromkeys(uses, "works"),
+        "in a test": dict.fromkeys(uses, "works"),
+        "setting": ["ImproperlyConfigured"] * 2,
+    }
