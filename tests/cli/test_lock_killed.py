@@ -34,18 +34,26 @@ def lock(service: str, name: str = "x") -> tuple[str, ...]:
 @contextmanager
 def start(*arguments: str, count: int = 4) -> "Iterator[tuple[subprocess.Popen[str], list[int]]]":
     """Yield `lessor` and the PIDs that its command prints. Kill whichever of them the test has left running."""
-    handles: list[int] = []
+    start_times: dict[int, str | None] = {}
     with lessor_process(*arguments, stdin=subprocess.PIPE, start_new_session=True) as process:
         try:
             pids = [int(process.stdout.readline()) for _ in range(count)]
-            handles += map(os.pidfd_open, pids)
+            start_times = {pid: read_start_time(pid) for pid in pids}
             yield process, pids
         finally:
             process.kill()
-            for handle in handles:
+            for pid, start_time in start_times.items():
                 with suppress(ProcessLookupError):
-                    signal.pidfd_send_signal(handle, signal.SIGKILL)
-                os.close(handle)
+                    if start_time is not None and start_time == read_start_time(pid):
+                        os.kill(pid, signal.SIGKILL)
+
+
+def read_start_time(pid: int) -> str | None:
+    """Return what tells a process from a later one with the same PID. Not every build of Python has `pidfd_open`."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19]
+    except FileNotFoundError, ProcessLookupError:
+        return None
 
 
 def wait_for_exits(pids: list[int]) -> None:

@@ -76,7 +76,6 @@ class _Thread:
         self.gate.acquire()
         self.wait: object | None = None
         """Identifies the current wait, so that a timeout cannot end a later one."""
-        self.alive = Lock()
 
 
 class Machine:
@@ -107,14 +106,17 @@ class Machine:
             (os, {"eventfd_read": lambda fd: self.descriptors[fd].clear()}),
             (select, {"poll": Poller}),
             (_thread, {"allocate_lock": Lock}),
-            (threading, {"Lock": Lock, "_allocate_lock": Lock, "_set_sentinel": lambda: self._current.alive}),
-            (threading, {"_start_new_thread": lambda run, args: self.spawn(self._current.process, run, *args)}),
+            (threading, {"Lock": Lock, "_allocate_lock": Lock, "_ThreadHandle": ThreadHandle}),
+            (threading, {"_start_joinable_thread": self._start_joinable_thread}),
         ]
         for module, attributes in replacements:
             vars(module).update(attributes)
 
     def _read_clock_ns(self, origin_ns: int, *_: object) -> int:
         return origin_ns + self.now_ns
+
+    def _start_joinable_thread(self, function: Callable[[], None], handle: "ThreadHandle", **_: object) -> None:
+        self.spawn(self._current.process, handle.run, function)
 
     def spawn(self, process: Process, function: Callable[..., object], *args: object) -> None:
         """Start a thread, which first runs when the current one waits."""
@@ -127,8 +129,6 @@ class Machine:
                 function(*args)
             finally:
                 sys.settrace(None)
-                if thread.alive.locked():
-                    thread.alive.release()
                 self._switch()
 
         _thread.start_new_thread(run, ())
@@ -205,6 +205,27 @@ class Lock:
         """Do nothing: the standard library registers this method, but nothing forks here."""
 
     __enter__, __exit__ = acquire, release
+
+
+class ThreadHandle:
+    """Stands in for the object through which `threading` waits for a thread."""
+
+    def __init__(self) -> None:
+        self._running = Lock()
+        self._running.acquire()
+
+    def run(self, function: Callable[[], None]) -> None:
+        try:
+            function()
+        finally:
+            self._running.release()
+
+    def is_done(self) -> bool:
+        return not self._running.locked()
+
+    def join(self, timeout: float | None = None) -> None:
+        if self._running.acquire(timeout=-1 if timeout is None else timeout):
+            self._running.release()
 
 
 class Descriptor:

@@ -110,10 +110,10 @@ def test_a_missing_interpreter_is_reported(monkeypatch: pytest.MonkeyPatch, tmp_
 @pytest.mark.skipif(os.uname().machine != "x86_64", reason="the numbers of the calls are those of x86_64")
 def test_a_keeper_works_without_pidfd_and_memfd(service: str) -> None:
     program = SECCOMP.format(numbers=[PIDFD_OPEN, MEMFD_CREATE]) + (
-        "import os\n"
-        "for call in (lambda: os.pidfd_open(os.getpid()), lambda: os.memfd_create('x')):\n"
-        "    try:\n        call()\n"
-        "    except PermissionError:\n        print('refused')\n"
+        "import ctypes, errno, os\n"  # not every build of Python has these two functions in `os`
+        f"for call in [({PIDFD_OPEN}, os.getpid(), 0), ({MEMFD_CREATE}, b'x', 0)]:\n"
+        "    if ctypes.CDLL(None, use_errno=True).syscall(*call) == -1 and ctypes.get_errno() == errno.EPERM:\n"
+        "        print('refused')\n"
     )
     assert result(sys.executable, "-c", program + KEEP, service) == "refused\nrefused\nkept\n"
 
