@@ -13,6 +13,7 @@ from ..core.endpoints import parse_cluster
 from ..core.errors import BadRequest, LessorError
 from ..core.extras import explain_install
 from ..core.variables import parse_switch
+from ..platforms.signatures import read_signature
 from ..storage.failures import DirectoryInUse
 from ..storage.postgresql_url import PostgresqlUrl
 from ..storage.store_spec import CustomStore, resolve_store
@@ -133,7 +134,7 @@ def validate_callback(value: Any) -> None:
             "pass a regular function that uses loop.call_soon_threadsafe"
         )
     try:
-        inspect.signature(value).bind("role", "error")
+        read_signature(value).bind("role", "error")
     except ValueError:
         pass  # some built-in functions have no signature
     except TypeError:

@@ -71,7 +71,7 @@ class MonitoringServer:
         await self._closing.wait()
         self._loop.remove_reader(self._listener)
         if accepting := asyncio.all_tasks() - {asyncio.current_task(), *self._handlers}:
-            await asyncio.wait(accepting)  # Python 3.13 leaks these connections if the server closes first
+            await asyncio.wait(accepting)  # asyncio may leak these connections if the server closes first
         server.close()
 
     def _on_connect(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

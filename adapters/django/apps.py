@@ -1,6 +1,5 @@
 """Configures the default client from the LESSOR setting, and checks the databases."""
 
-import inspect
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -22,6 +21,7 @@ from ...client.shared.settings import (
     resolve,
     store_settings,
 )
+from ...platforms.signatures import read_signature
 from .connection import DbApiConnection, guard_for
 from .internals import check_internals
 
@@ -88,7 +88,7 @@ def _on_setting_changed(*, setting: str, value: object, **_: object) -> None:
 
 
 def _configure(options: object, *, may_override_url: bool) -> None:
-    known = [name.upper() for name in inspect.signature(configure).parameters]
+    known = [name.upper() for name in read_signature(configure).parameters]
     if not isinstance(options, Mapping):
         raise ImproperlyConfigured('LESSOR must be a dict, such as {"ENDPOINTS": "lessor://127.0.0.1:7411/shop"}')
     if unknown := [key for key in options if key not in known]:

@@ -17,7 +17,7 @@ Callbacks = Iterable[Callable[[], object]]
 def import_traceback_modules() -> None:
     """Import what logging a callback's exception may need, because our threads must not; see `platforms/native.py`."""
     for name in ("unicodedata", "_suggestions", "_colorize"):
-        with suppress(ImportError):  # it depends on the version of Python
+        with suppress(ImportError):  # two of them are private to CPython
             import_module(name)
 
 

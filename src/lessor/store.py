@@ -83,5 +83,5 @@ class StoreConfig:
     options: Mapping[str, str] = field(default_factory=dict, repr=False)  # may hold passwords
 
 
-type StoreFactory = Callable[[StoreConfig], KeyValueStore]
+StoreFactory = Callable[[StoreConfig], KeyValueStore]
 """A class or function that opens a store, creating it if necessary. A node calls it once, when it starts."""

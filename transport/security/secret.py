@@ -107,7 +107,7 @@ def parse_secret(text: str, source: str) -> Secret:
         if _has_comment(line):  # skipping it would change the keys of a cluster that already uses it as a secret
             raise BadRequest(
                 f"line {number} of the secret in {source} has a comment, which would be a secret that anyone can "
-                "guess; delete the comment. If a cluster already runs with it, first rotate it out, as the changelog "
+                "guess; delete the comment. If a cluster already runs with it, remove it as the changelog "
                 'describes under "Upgrading"'
             )
     values = [value for part in re.split("[,\n]", text) if (value := part.strip())]

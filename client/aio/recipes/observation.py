@@ -1,7 +1,5 @@
 """An iterator over changes to an election's leader or to the membership of a party or group."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Self

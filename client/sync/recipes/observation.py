@@ -1,8 +1,6 @@
 # Generated from client/aio/recipes/observation.py by tools/make_blocking.py: edit that file, then run `make format`.
 """An iterator over changes to an election's leader or to the membership of a party or group."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import TracebackType
 from typing import Self
