@@ -15,18 +15,13 @@ concurrency:
 
 jobs:
   stage:
-    name: ${{ matrix.stage }} ${{ matrix.python }}
+    name: ${{ matrix.stage }}
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
-        stage: [check, docs, model, cost, test, slow, stall, windows, lowest, deep, simulation, mutants, containers, chaos, demo]
-        include:
-          - {stage: pythons, python: "3.12"}
-          - {stage: pythons, python: "3.13"}
-          - {stage: pythons, python: "3.14"}
-          - {stage: pythons, python: "3.15"}
+        stage: [check, docs, model, cost, test, slow, pythons, stall, windows, lowest, deep, simulation, mutants, containers, chaos, demo]
     steps:
       - uses: actions/checkout@v6
         with:
@@ -34,9 +29,14 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
-      - name: Install micromamba, which provides Kubernetes and the other Pythons
-        if: matrix.stage == 'pythons' || matrix.stage == 'containers' || matrix.stage == 'windows'
+          python-version: "3.15"
+      - name: Install Node.js, which runs the JavaScript examples
+        if: matrix.stage == 'slow' || matrix.stage == 'pythons'
+        uses: actions/setup-node@v6
+        with:
+          node-version: "26"
+      - name: Install micromamba, which provides Kubernetes and Python for Windows
+        if: matrix.stage == 'containers' || matrix.stage == 'windows'
         uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
@@ -44,11 +44,11 @@ jobs:
       - name: Allow user namespaces without root, as Debian does
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - name: Run the stage, which drops root once it has installed packages
-        run: sudo env "PATH=$PATH" PYTHONS=${{ matrix.python }} LESSOR_MUTANTS_EVERY=8 .ci/run ${{ matrix.stage }}
+        run: sudo env "PATH=$PATH" LESSOR_MUTANTS_EVERY=8 .ci/run ${{ matrix.stage }}
       - if: failure()
         uses: actions/upload-artifact@v7
         with:
-          name: log-${{ matrix.stage }}${{ matrix.python }}
+          name: log-${{ matrix.stage }}
           path: build/ci/*.log
 
   macos:
@@ -60,7 +60,10 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.14"
+          python-version: "3.15"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: "26"
       - run: ulimit -Sn 256 && make run && make test && make slow
 
   windows:
@@ -75,7 +78,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version: "3.15"
       - name: Install the wheel into a virtual environment
         run: |
           python -m venv .venv
