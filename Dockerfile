@@ -1,7 +1,7 @@
 # Runs one server: `docker run -v lessor:/data -p 7411:7411 -e LESSOR_SECRET lessor`, which waits for `lessor init` on an
 # empty volume; see docs/operations/one-server.md. With LESSOR_NODE_ID and LESSOR_CLUSTER, it runs a member of that
 # cluster. Any other command works too: `docker run lessor status ...`.
-FROM python:3.11-slim-bookworm
+FROM python:3.15-slim-bookworm
 
 ENV PYTHONUNBUFFERED=1 PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_ROOT_USER_ACTION=ignore
 

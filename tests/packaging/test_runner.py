@@ -1,5 +1,6 @@
 """The order in which `.ci/run` runs its steps, and what it does when they fail. Stubs replace the steps themselves."""
 
+import platform
 import re
 import shutil
 import sys
@@ -81,11 +82,11 @@ def test_failures_of_quick_stages_end_the_run_once_the_programs_are_installed(tm
 
 def test_the_run_goes_on_after_long_stages_fail_and_its_commands_repeat_them(tmp_path: Path) -> None:
     stages = {"model", "test", "slow", "pythons", "deep", "simulation", "mutants"}
-    full = Run(tmp_path, PYTHONS="3.14 3.15", **failing(*stages))
+    full = Run(tmp_path, PYTHONS="3.15 3.16", **failing(*stages))
     assert (full.code, full.failed, LONG - set(full.started)) == (1, stages, set())
     assert full.repeats == [
         ".ci/run model test slow",
-        "LESSOR_TEST_PARTS=24 LESSOR_TEST_PART=19 PYTHONS='3.14 3.15' .ci/run pythons",
+        "LESSOR_TEST_PARTS=24 LESSOR_TEST_PART=19 PYTHONS='3.15 3.16' .ci/run pythons",
         "LESSOR_TEST_PARTS=8 LESSOR_TEST_PART=3 .ci/run deep simulation",
         "LESSOR_MUTANTS_EVERY=16 LESSOR_TEST_PART=11 .ci/run mutants",
     ]
@@ -143,3 +144,24 @@ def test_the_commit_or_a_setting_selects_the_mutants(tmp_path: Path, variables: 
 def test_an_impossible_sample_of_mutants_is_refused_before_any_step(tmp_path: Path) -> None:
     refused = Run(tmp_path, LESSOR_MUTANTS_EVERY="0")
     assert (refused.code, refused.started, "LESSOR_MUTANTS_EVERY must" in refused.errors) == (2, [], True)
+
+
+def test_stages_run_the_selected_python_when_the_default_one_is_older(tmp_path: Path) -> None:
+    programs = tmp_path / "programs"
+    programs.mkdir()
+    (programs / "python3.15").symlink_to(sys.executable)
+    for name in ("python", "python3"):
+        (programs / name).symlink_to("/bin/false")
+    check = "python -V >versions; python3 -V >>versions"
+    named = Run(tmp_path, f"PATH={programs}:$PATH .ci/run check", on_packages="select_python", on_check=check)
+    assert (named.code, (tmp_path / "versions").read_text()) == (0, f"Python {platform.python_version()}\n" * 2)
+
+
+def test_the_run_ends_with_advice_if_it_cannot_get_python(tmp_path: Path) -> None:
+    programs = tmp_path / "programs"
+    programs.mkdir()
+    for name in ("python3.15", "micromamba"):
+        (programs / name).symlink_to("/bin/false")
+    broken = Run(tmp_path, f"PATH={programs}:$PATH .ci/run check", on_packages="select_python")
+    assert (broken.code, broken.started) == (1, ["packages"])
+    assert "lessor needs Python 3.15" in (tmp_path / "build/ci/packages.log").read_text()
