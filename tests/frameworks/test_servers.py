@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import signal
 import socket
 import subprocess
@@ -20,6 +19,7 @@ import lessor
 
 from ..support.children import read_program
 from ..support.nodes import running_node
+from ..support.uwsgi import find_uwsgi
 from ..support.waiting import until
 from .recipe import SOON_S
 
@@ -124,10 +124,7 @@ def test_a_wsgi_stream_releases_its_lock_when_the_caller_disconnects(site: Site,
 
 @pytest.mark.parametrize(("workers", "threads"), [(2, 1), (1, 2)])
 def test_uwsgi(site: Site, workers: int, threads: int) -> None:
-    from_pip = shutil.which("uwsgi", path=Path(sys.executable).parent)
-    program = from_pip or shutil.which(f"uwsgi_python{sys.version_info.major}{sys.version_info.minor}")
-    if program is None:
-        pytest.skip("uWSGI is not installed for this version of Python")
+    program = find_uwsgi()
     options = [f"--http-socket=fd://{site.listener.fileno()}", f"--processes={workers}", f"--threads={threads}"]
     site.start(program, "--master", "--enable-threads", *options, "--module=application:wsgi")
     site.check(site.serve_two_requests(), workers)

@@ -3,7 +3,6 @@
 import asyncio
 import os
 import select
-import shutil
 import signal
 import subprocess
 import sys
@@ -22,6 +21,7 @@ from lessor.client.runtime import local_node
 from lessor.transport.local.endpoint import parse_endpoints
 
 from ..support.patience import python_path
+from ..support.uwsgi import find_uwsgi
 from ..support.waiting import until
 
 TAKE = """
@@ -175,10 +175,9 @@ subprocess.run([sys.executable, "-c", f"import pickle; pickle.loads({sent})()"],
 
 @pytest.mark.deep
 def test_uwsgi_can_start_the_node(directory, endpoint, tmp_path):
-    if not shutil.which("uwsgi") or not Path(f"/usr/lib/uwsgi/plugins/python3{sys.version_info[1]}_plugin.so").exists():
-        pytest.skip("uWSGI is not installed for this Python")
+    program = find_uwsgi()
     (tmp_path / "take.py").write_text(f"{TAKE}with open('token', 'w') as file: file.write(str(lease.token))")
-    command = ["uwsgi", "--plugin", "python3", "--enable-threads", "--pyrun", tmp_path / "take.py"]
+    command = [program, "--enable-threads", "--pyrun", tmp_path / "take.py"]
     command += ["--pythonpath", sysconfig.get_path("purelib"), "--pythonpath", Path(lessor.__file__).parents[1]]
     subprocess.check_call(command, cwd=tmp_path, env=os.environ | {"LESSOR_ENDPOINTS": endpoint}, timeout=90)
     assert int((tmp_path / "token").read_text()) > 0
