@@ -13,7 +13,7 @@ from lessor.fencing import AsyncFencingMiddleware, FencingMiddleware, SqlGuard, 
 from .programs import PYTHON, WAIT_S, press_ctrl_c, read_until, with_ctrl_c
 
 HOLD = """
-import asyncio, signal, sys, threading, time, lessor
+import asyncio, ctypes, signal, sys, threading, time, lessor
 def leave(*_):
     print("handled")
     sys.exit(7)
@@ -66,12 +66,13 @@ def test_the_blocking_client_runs_jobs_and_watches(node):
         ("terminate", HANDLER, "time.sleep(3600)", 7),
         ("terminate", HANDLER, "while True: pass", 7),
         ("terminate", HANDLER, "asyncio.run(asyncio.sleep(3600))", 7),
-        ("terminate", HANDLER, "threading.Event().wait(3600)", 143),
+        ("terminate", HANDLER, "threading.Event().wait(3600)", 7),
+        ("terminate", HANDLER, "ctypes.windll.kernel32.Sleep(3600_000)", 143),  # no signal interrupts this
         ("terminate", "", "time.sleep(3600)", 143),
         ("terminate", "signal.signal(signal.SIGTERM, signal.SIG_IGN)", "time.sleep(3600)", 143),
         ("kill", HANDLER, "time.sleep(3600)", 15),
     ],
-    ids=["sleeping", "busy", "asyncio", "blocked", "no handler", "ignored", "kill"],
+    ids=["sleeping", "busy", "asyncio", "waiting", "blocked", "no handler", "ignored", "kill"],
 )
 def test_a_lost_holder_stops_whatever_its_main_thread_is_doing(node, start, action, handler, wait, status):
     if status == 7:  # on a stalled machine, the handler must still win
