@@ -20,6 +20,8 @@ from .waiting import until
 NAMES = ("h1", "h2", "h3", "h4")
 SYSTEMD = "/lib/systemd/systemd"
 SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+PYTHON = "python3.15"
+"""The command with which the manual installs lessor on a host."""
 TIMEOUT_S = 300
 
 # The init process exits when its stdin closes. The kernel then kills all others, and removes the mounts and networks.
@@ -58,7 +60,8 @@ ln -s /usr/lib/systemd/system/systemd-journald.service etc/systemd/system/sysini
 tar --create --directory {clone} --exclude './.*' --exclude ./build --exclude ./tests . |
   tar --extract --directory srv/lessor
 touch dev/null dev/urandom && mount --bind /dev/null dev/null && mount --bind /dev/urandom dev/urandom
-chroot . env --chdir /srv/lessor PATH={path} sh -ec {script}
+[ {python} = /usr/local/bin/{command} ] || ln -sf {python} usr/local/bin/{command}
+chroot . env --chdir /srv/lessor PATH=/usr/local/bin:{path} sh -ec {script}
 cd /
 umount --recursive /run/image/fs
 """
@@ -134,9 +137,8 @@ def missing_for_systemd() -> str:
     """Return why this machine cannot run systemd in namespaces, or "" if it can."""
     if not Path(SYSTEMD).exists() or not os.access(_find_cgroups() / "cgroup.procs", os.W_OK):
         return "systemd is not installed, or there is no writable cgroup2 hierarchy"
-    probe = ["env", f"PATH={SYSTEM_PATH}", "python3", "-c", "import ensurepip, tomllib"]
-    if subprocess.run(probe, capture_output=True, check=False).returncode:
-        return "the system's Python is older than 3.11, or python3-venv is not installed"
+    if _find_python() is None:
+        return f"no {PYTHON} with ensurepip is installed outside the directories that the unit hides, such as /root"
     return missing() or ("" if "overlay" in Path("/proc/filesystems").read_text() else "overlayfs is not available")
 
 
@@ -153,6 +155,19 @@ def missing_for_docker() -> str:
     ):
         return "python3-paramiko is not installed, which Compose 1 needs for ssh://"
     return missing()
+
+
+def _find_python() -> Path | None:
+    """Return an interpreter that a node can use under systemd."""
+    hidden = ("/home", "/root", "/run", "/tmp", "/var/tmp")  # by ProtectHome and PrivateTmp
+    for directory in _ENVIRONMENT["PATH"].split(":"):
+        if program := shutil.which(PYTHON, path=directory):
+            probe = [program, "-c", "import ensurepip, sys; print(sys.executable)"]  # it may be a launcher
+            found = subprocess.run(probe, capture_output=True, text=True, check=False)
+            python = Path(found.stdout.strip()).resolve()
+            if found.returncode == 0 and not any(python.is_relative_to(parent) for parent in hidden):
+                return python
+    return None
 
 
 def _find_cgroups() -> Path:
@@ -249,7 +264,8 @@ class SystemdHosts(Hosts):
 
     def build_image(self, script: str) -> None:
         """Prepare the files that all hosts start with. `script` runs in /srv/lessor, with this machine's network."""
-        self._run(self._enter, IMAGE.format(clone=shlex.quote(str(ROOT)), path=SYSTEM_PATH, script=shlex.quote(script)))
+        values = {"clone": ROOT, "python": _find_python(), "command": PYTHON, "path": SYSTEM_PATH, "script": script}
+        self._run(self._enter, IMAGE.format_map({name: shlex.quote(str(value)) for name, value in values.items()}))
 
     def boot(self, host: str) -> None:
         """Start a host, with the files that it had when it was last powered off."""
