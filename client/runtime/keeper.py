@@ -16,6 +16,7 @@ import logging
 import mmap
 import os
 import subprocess
+import sys
 import tempfile
 from contextlib import suppress
 from typing import IO, Final
@@ -161,6 +162,9 @@ class Keeper:
         return self._process.returncode if is_green else self._process.poll()
 
 
+_MFD_CLOEXEC: Final = 1
+
+
 def _shared_file() -> IO[bytes]:
     """Create an in-memory file, because the file system may be read-only. Fall back to a temporary file."""
     if hasattr(os, "memfd_create"):
@@ -168,4 +172,10 @@ def _shared_file() -> IO[bytes]:
             return os.fdopen(os.memfd_create("lessor-keeper"), "r+b")
         except OSError:
             pass  # unsupported or forbidden by the kernel
+    elif sys.platform == "linux":  # a Python that was built for an old glibc lacks the function
+        import ctypes  # noqa: PLC0415 - slow to import, and rarely needed
+
+        create = getattr(ctypes.CDLL(None), "memfd_create", None)
+        if create is not None and (descriptor := create(b"lessor-keeper", _MFD_CLOEXEC)) >= 0:
+            return os.fdopen(descriptor, "r+b")
     return tempfile.TemporaryFile()

@@ -10,7 +10,7 @@ from typing import Final
 from ...platforms import native
 
 HANDLER_TIMEOUT_S: Final = 1.0
-"""A main thread that is running starts a handler within milliseconds. One that waits for a lock or socket cannot."""
+"""A main thread that is running starts a handler within milliseconds. One that is blocked in native code cannot."""
 
 
 def interrupt_or_exit(signum: signal.Signals, status: int) -> None:
