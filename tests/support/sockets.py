@@ -1,5 +1,6 @@
 """Test peers for a node's sockets: a minimal gateway client, and a raw TCP peer that can send invalid ZMTP."""
 
+import atexit
 import secrets
 import socket
 import struct
@@ -47,6 +48,12 @@ def bind_encrypted(socket: Any, endpoint: str) -> Any:
 
 
 _reserved: list[ReservedPorts] = []
+
+
+@atexit.register
+def _close_reservations() -> None:
+    for ports in _reserved:
+        ports.close()
 
 
 def free_port() -> int:
