@@ -8,7 +8,7 @@ ALLOWED = {each.name: each.specifier for each in map(Requirement, PYPROJECT["pro
 
 
 def test_no_allowed_pyzmq_aborts_on_windows():
-    assert list(ALLOWED["pyzmq"].filter(["26.0.3", "26.1.1", "26.2.0"])) == ["26.2.0"]
+    assert list(ALLOWED["pyzmq"].filter(["26.0.3", "26.1.1", "27.0.0"])) == ["27.0.0"]
 
 
 def test_an_intel_mac_gets_a_wheel_of_cbor2_or_advice():
