@@ -33,6 +33,7 @@ import functools, os, sqlite3
 
 def open_store(*_, **__):
     holder, waiter = [sqlite3.connect(__file__ + ".db", timeout=600) for _ in range(2)]
+    waiter.execute("SELECT * FROM sqlite_schema").fetchall()  # or else the lock may block the announcement too
     holder.execute("BEGIN EXCLUSIVE")
     waiter.create_function("announce", 0, functools.partial(os.write, 2, b"opening\\n"))  # runs no Python code
     waiter.executescript("SELECT announce(); BEGIN EXCLUSIVE")
