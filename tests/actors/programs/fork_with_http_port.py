@@ -4,12 +4,14 @@ import asyncio
 import os
 import socket
 import urllib.parse
+import warnings
 
 import uvloop
 
 import lessor
 
-asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # programs still set a policy
+    asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
 node = lessor.embedded(http_port=0)
 node.wait_ready(60)
 end, ready = os.pipe(), os.pipe()
