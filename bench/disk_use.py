@@ -86,6 +86,11 @@ class SingleNode:
             if send.to.role is Role.ACCEPTOR:
                 self._accept(self.acceptor.step(send.message))
 
+    def close(self) -> None:
+        self.journal.close()
+        self.tables.close()
+        self.directory.close()
+
     def size(self) -> int:
         """Return the current directory size, and track its peak."""
         size = sum(file.stat().st_size for file in self.path.iterdir())
@@ -150,6 +155,7 @@ def measure(path: Path, commands: int, held: int, data: bytes, report_every: int
                 flush=True,
             )
     assert node.learner.state.held == load.granted - load.released
+    node.close()
     return node
 
 
