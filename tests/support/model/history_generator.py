@@ -33,6 +33,7 @@ from lessor.core.wire.commands import (
     GetRegister,
     HeldBy,
     KeepAlive,
+    ListBreakable,
     ListClaims,
     ListRecords,
     ListTombstones,
@@ -388,4 +389,6 @@ class HistoryGenerator:
         )
         if isinstance(query, GetRegister) and len(self.entries) % 2:
             return ReadRegisters(query.namespace, query.path[:1], with_data=True, after=0)
+        if isinstance(query, DescribeNamespace) and len(self.entries) % 2:
+            return ListBreakable(tuple(range(min(len(self.entries), 40))))
         return query

@@ -31,6 +31,7 @@ from lessor.core.wire.commands import (
     GetRegister,
     HeldBy,
     KeepAlive,
+    ListBreakable,
     ListClaims,
     NamespaceConfig,
     OpenSession,
@@ -57,6 +58,7 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.entries import Batch, Entry, Lead
 from lessor.core.wire.resources import Mode
 from lessor.core.wire.results import (
+    Breakable,
     Cancelled,
     ClaimInfo,
     ClaimPage,
@@ -552,6 +554,9 @@ class LeaseModel(ClaimsModel):
             case Validate(token):
                 claim = self.find_grant(token)
                 return NotHeld() if claim is None else Valid(self.info(claim))
+            case ListBreakable(tokens):
+                existing = {each.token for each in (*self.claims, *self.marks) if each.token}
+                return Breakable(tuple(token for token in tokens if token in existing))
             case GetRegister(namespace, path):
                 return Register(*self.registers.get((namespace, path), (0, 0, b"")))
             case _:
