@@ -177,7 +177,7 @@ def test_a_transaction_with_outdated_reads_is_refused(path: Path) -> None:
 
 
 def test_a_connection_with_autocommit_is_refused(connection: sqlite3.Connection) -> None:
-    """`sqlite3.connect(autocommit=True)` returns one since Python 3.12. Its `commit` does nothing."""
+    """`sqlite3.connect(autocommit=True)` returns one. Its `commit` does nothing."""
     autocommitting = SimpleNamespace(in_transaction=False, autocommit=True, cursor=connection.cursor)
     with pytest.raises(NoTransaction):
         GUARD.admit(autocommitting, "job", 7)

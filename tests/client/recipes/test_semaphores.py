@@ -81,7 +81,7 @@ def test_any_thread_may_release_and_each_release_frees_one_lease(
 def test_a_task_releases_what_another_one_acquired_for_it(node: Embedded) -> None:
     async def body(client: Client) -> None:
         pool = client.semaphore("s", 2)
-        await asyncio.create_task(pool.acquire())  # as `asyncio.wait_for_lease` does in Python 3.11
+        await asyncio.create_task(pool.acquire())
         assert await pool.release()
         assert await client.describe("s") == []
 

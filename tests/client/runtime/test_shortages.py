@@ -24,8 +24,8 @@ from lessor.transport import sockets
 from ...support.nodes import running_node
 from ...support.shortages import Panic, refuse_thread
 
-START = "_start_joinable_thread" if hasattr(threading, "_start_joinable_thread") else "_start_new_thread"
-"""What `threading.Thread` calls; its name changed in Python 3.13."""
+START = "_start_joinable_thread"
+"""What `threading.Thread` calls."""
 
 
 class Shortage:
