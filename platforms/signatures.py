@@ -3,8 +3,38 @@
 import inspect
 from annotationlib import Format
 from collections.abc import Callable
+from functools import partial
+from types import FunctionType, MethodType
 
 
 def read_signature(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
-    """Like `inspect.signature`, but leave the annotations as text, because the names in them may not exist yet."""
-    return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)  # noqa: TID251
+    """Like `inspect.signature`, but ignore the annotations.
+
+    No format of `annotationlib` is safe for them. Values need names that may not exist yet, forward references run lazy
+    imports, and text fails on an f-string. Such an error would pass for a function without a signature.
+    """
+    bare = _drop_annotations(function, follow_wrapped=follow_wrapped)
+    return inspect.signature(bare, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)  # noqa: TID251
+
+
+def _drop_annotations(function: Callable[..., object], *, follow_wrapped: bool) -> Callable[..., object]:
+    """Return a callable with the same parameters. Classes and builtins are returned as they are."""
+    drop = partial(_drop_annotations, follow_wrapped=follow_wrapped)
+    if isinstance(function, MethodType):
+        return MethodType(drop(function.__func__), function.__self__)
+    if hasattr(function, "__signature__") or isinstance(function, type):
+        return function
+    if follow_wrapped and hasattr(function, "__wrapped__"):
+        return drop(
+            inspect.unwrap(function, stop=lambda each: hasattr(each, "__signature__") or inspect.ismethod(each))
+        )
+    if isinstance(function, partial):
+        return partial(drop(function.func), *function.args, **function.keywords)
+    if isinstance(function, FunctionType):
+        bare = FunctionType(
+            function.__code__, {}, None, function.__defaults__, function.__closure__, function.__kwdefaults__
+        )
+        vars(bare).update(vars(function))
+        return bare
+    call = inspect.getattr_static(type(function), "__call__", None)
+    return MethodType(drop(call), function) if isinstance(call, FunctionType) else function

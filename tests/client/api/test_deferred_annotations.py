@@ -2,7 +2,8 @@
 
 import threading
 import uuid
-from typing import TYPE_CHECKING
+from functools import cache, partial, wraps
+from typing import TYPE_CHECKING, Annotated
 
 import celery
 import pytest
@@ -48,6 +49,60 @@ def test_a_fixed_name_is_still_refused_for_once():
         @lessor.once("fixed", keep=60)
         def pay(amount: Decimal) -> None:
             pass
+
+
+def never_evaluated():
+    pytest.fail("an annotation was evaluated")
+
+
+def with_f_string(user: Annotated[int, f"below {Decimal}"], account: int = 42): ...
+
+
+def with_keywords(user: Annotated[int, dict(**never_evaluated())], account: int = 42): ...
+
+
+def with_quoted_union(user: "Decimal" | None, account: int = 42): ...
+
+
+class Teller:
+    def __call__(self, user: Annotated[int, f"below {Decimal}"], account: int = 42): ...
+
+
+def forward(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+FUNCTIONS = {
+    "f-string": with_f_string,
+    "keywords": with_keywords,
+    "quoted union": with_quoted_union,
+    "method": Teller().__call__,
+    "instance": Teller(),
+    "partial": partial(with_f_string),
+    "wrapper": forward(with_f_string),
+    "cache": cache(with_f_string),
+}
+
+
+@pytest.mark.parametrize("function", FUNCTIONS.values(), ids=FUNCTIONS)
+def test_annotations_that_have_no_text_do_not_hide_the_parameters(node, function):
+    names = []
+
+    def name(account: Annotated[int, f"below {Decimal}"], user: int):
+        names.append((account, user))
+        return "account", account
+
+    with lessor.connect(node.endpoints, uuid.uuid4().hex) as client:
+        locked = client.rate_limit(name, 5, per=1)(function)
+        locked(7, 43)
+        locked(7)
+        assert names == [(43, 7), (42, 7)]
+        with pytest.raises(lessor.BadRequest, match="ignores the arguments"):
+            client.once("fixed", keep=60)(function)
 
 
 def test_a_handler_of_a_spread_may_have_them(node):
