@@ -1,7 +1,7 @@
 """Filters and sorts records for `Search`.
 
-A node runs this on one slice of its records at a time. A client runs it on a full listing if the cluster is too old to
-search. A slice has thousands of records, so each filter is a single comprehension.
+A node runs this on one slice of its records at a time, and a client on rows that it has to filter or sort itself.
+A slice has thousands of records, so each filter is a single comprehension.
 """
 
 import heapq
@@ -59,6 +59,17 @@ _KEYS: Final[dict[str, dict[str, KeyFunction]]] = {
     "ephemeral_semaphores": _PATH_KEYS,
     "queues": _PATH_KEYS,
 }
+
+
+_FIXED_SORTS: Final = {"claims": "claim", "sessions": "session", "namespaces": "name", "semaphores": "name"}
+_COUNT_SORTS: Final = {"held", "waiting", "claims", "sessions", "units", "fill"}
+
+
+def find_fixed_sort(query: Search) -> str | None:
+    """If ordinary use moves rows within the query's order, return an order in which they stay in place."""
+    moves_when_granted = query.sort in ("age", "token") and not query.state
+    moves = query.sort == "expires" or query.sort in _COUNT_SORTS or moves_when_granted
+    return _FIXED_SORTS.get(query.kind) if moves else None
 
 
 def get_key_function(query: Search, expires_at: Callable[[Any], int] = attrgetter("expires_at_ms")) -> KeyFunction:
