@@ -4,6 +4,7 @@ import os
 from collections.abc import Sequence
 
 from ...core.text import format_name
+from ...core.variables import list_enclosing_tokens
 from ...core.wire import causes
 from ...core.wire.commands import Claim, ClaimAny, Describe, ListTombstones, Operation, Validate
 from ...core.wire.resources import Resource
@@ -53,16 +54,16 @@ async def is_caused_by_restore(client: AdminClient, error: AcquireTimeout, path:
 
 
 async def refuse_skip_below_own_lock(client: AdminClient, path: tuple[str, ...]) -> None:
-    """Raise LockMisused if a skipped job's lock belongs to the `lessor lock` that has started this process.
+    """Raise LockMisused if a skipped job's lock belongs to a `lessor lock` that has started this process.
 
     Every call would be skipped, on every host, and look like a success. The variables alone prove nothing, because a
     daemon keeps them after that lease has ended.
     """
-    if "/".join(path) not in os.environ.get("LESSOR_LOCK_NAME", "").split("\n"):
+    if not (tokens := list_enclosing_tokens(os.environ, path)):
         return
     result = await _look_up(client, Describe(client.namespace, path))
     holders = result.claims if isinstance(result, ClaimPage) else ()
-    if os.environ.get("LESSOR_LOCK_TOKEN") in [str(claim.token) for claim in holders if claim.token]:
+    if [claim for claim in holders if claim.token and str(claim.token) in tokens]:
         raise LockMisused(
             f"the job {format_name(path)} can never run, because the `lessor lock` that has started this process holds "
             "its lock; lock the name in only one of the two places"

@@ -9,6 +9,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
+from lessor.core.variables import OUTER_TOKENS, keep_outer_tokens
 
 from .commands import Run, run_process
 
@@ -92,14 +93,36 @@ def test_a_nested_command_does_not_exit_with_0(
     assert (result.code, "has started this process" in result.err) == (code, code == exit_codes.USAGE)
 
 
+def test_a_job_below_the_nested_locks_of_other_names_is_skipped_as_usual(
+    client: lessor.Client, call_job: Call, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with client.lock("outer", ttl=600) as outer, client.lock("inner", ttl=600) as inner, client.lock("report", ttl=600):
+        pose_as_command(monkeypatch, "inner", inner.token)
+        monkeypatch.setenv(OUTER_TOKENS, str(outer.token))
+        assert call_job("report") is lessor.SKIPPED
+        with pytest.raises(lessor.LockMisused, match="lessor lock"):
+            call_job("outer")
+
+
+def test_endless_nesting_does_not_fill_the_environment() -> None:
+    environment = {}
+    for token in range(1_000):
+        environment = keep_outer_tokens(environment) | {"LESSOR_LOCK_TOKEN": str(token)}
+    assert environment[OUTER_TOKENS].split() == [str(token) for token in range(967, 999)]
+
+
 @pytest.mark.slow
-def test_a_crontab_line_around_a_decorated_job_fails(service: str) -> None:
+@pytest.mark.parametrize("inner_locks", [0, 2])
+def test_a_crontab_line_around_a_decorated_job_fails(service: str, inner_locks: int) -> None:
     program = f"""
 import lessor, lessor.client.sync.denials
 lessor.client.sync.denials.LOOKUP_TIMEOUT_MS = 60_000
 lessor.configure({service!r})
-lessor.singleton("report", every="365d")(lambda: None)()
+lessor.singleton("report{inner_locks}", every="365d")(lambda: None)()
 """
     options = ("--endpoints", service, "--ttl", "600", "--every", "365d", "-E", "0")
-    result = run_process("lock", "report", *options, "--", sys.executable, "-c", program)
+    command = [sys.executable, "-c", program]
+    for number in range(inner_locks):
+        command = [sys.executable, "-m", "lessor", "lock", f"inner{number}", *options, "--", *command]
+    result = run_process("lock", f"report{inner_locks}", *options, "--", *command)
     assert (result.code, "LockMisused" in result.err) == (1, True)
