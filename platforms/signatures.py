@@ -4,7 +4,7 @@ import inspect
 from annotationlib import Format
 from collections.abc import Callable
 from functools import partial
-from types import FunctionType, MethodType
+from types import CellType, CodeType, FunctionType, MethodType
 
 
 def read_signature(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
@@ -18,7 +18,7 @@ def read_signature(function: Callable[..., object], *, follow_wrapped: bool = Tr
 
 
 def _drop_annotations(function: Callable[..., object], *, follow_wrapped: bool) -> Callable[..., object]:
-    """Return a callable with the same parameters. Classes and builtins are returned as they are."""
+    """Return a callable with the same parameters. Classes and unbound partial methods keep their annotations."""
     drop = partial(_drop_annotations, follow_wrapped=follow_wrapped)
     if isinstance(function, MethodType):
         return MethodType(drop(function.__func__), function.__self__)
@@ -30,11 +30,10 @@ def _drop_annotations(function: Callable[..., object], *, follow_wrapped: bool) 
         )
     if isinstance(function, partial):
         return partial(drop(function.func), *function.args, **function.keywords)
-    if isinstance(function, FunctionType):
-        bare = FunctionType(
-            function.__code__, {}, None, function.__defaults__, function.__closure__, function.__kwdefaults__
-        )
-        vars(bare).update(vars(function))
+    if isinstance(code := getattr(function, "__code__", None), CodeType):  # a function, or a proxy for one
+        defaults, keyword_defaults = getattr(function, "__defaults__", None), getattr(function, "__kwdefaults__", None)
+        bare = FunctionType(code, {}, None, defaults, tuple([CellType() for _ in code.co_freevars]), keyword_defaults)
+        vars(bare).update(getattr(function, "__dict__", {}))
         return bare
     call = inspect.getattr_static(type(function), "__call__", None)
     return MethodType(drop(call), function) if isinstance(call, FunctionType) else function

@@ -68,6 +68,14 @@ class Teller:
     def __call__(self, user: Annotated[int, f"below {Decimal}"], account: int = 42): ...
 
 
+class Proxy:
+    def __getattr__(self, name):
+        return getattr(with_f_string, name)
+
+    def __call__(self, *args, **kwargs):
+        return with_f_string(*args, **kwargs)
+
+
 def forward(function):
     @wraps(function)
     def wrapper(*args, **kwargs):
@@ -82,6 +90,7 @@ FUNCTIONS = {
     "quoted union": with_quoted_union,
     "method": Teller().__call__,
     "instance": Teller(),
+    "proxy": Proxy(),
     "partial": partial(with_f_string),
     "wrapper": forward(with_f_string),
     "cache": cache(with_f_string),
