@@ -9,7 +9,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.core.variables import OUTER_TOKENS, keep_outer_tokens
+from lessor.core.variables import OUTER_LOCKS, keep_outer_locks, list_enclosing_tokens
 
 from .commands import Run, run_process
 
@@ -93,22 +93,23 @@ def test_a_nested_command_does_not_exit_with_0(
     assert (result.code, "has started this process" in result.err) == (code, code == exit_codes.USAGE)
 
 
-def test_a_job_below_the_nested_locks_of_other_names_is_skipped_as_usual(
+def test_an_outer_lock_counts_only_with_its_own_name(
     client: lessor.Client, call_job: Call, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with client.lock("outer", ttl=600) as outer, client.lock("inner", ttl=600) as inner, client.lock("report", ttl=600):
-        pose_as_command(monkeypatch, "inner", inner.token)
-        monkeypatch.setenv(OUTER_TOKENS, str(outer.token))
+    with client.lock("outer job", ttl=600) as outer, client.lock("report", ttl=600) as unrelated:
+        pose_as_command(monkeypatch, "inner", 1)
+        monkeypatch.setenv(OUTER_LOCKS, f"{outer.token} outer job\n{unrelated.token} on another cluster")
         assert call_job("report") is lessor.SKIPPED
         with pytest.raises(lessor.LockMisused, match="lessor lock"):
-            call_job("outer")
+            call_job("outer job")
 
 
 def test_endless_nesting_does_not_fill_the_environment() -> None:
     environment = {}
-    for token in range(1_000):
-        environment = keep_outer_tokens(environment) | {"LESSOR_LOCK_TOKEN": str(token)}
-    assert environment[OUTER_TOKENS].split() == [str(token) for token in range(967, 999)]
+    name = "n" * 1_000
+    for token in range(100, 200):
+        environment = keep_outer_locks(environment) | {"LESSOR_LOCK_TOKEN": str(token), "LESSOR_LOCK_NAME": name}
+    assert list_enclosing_tokens(environment, (name,)) == [str(token) for token in range(183, 200)]
 
 
 @pytest.mark.slow
