@@ -23,7 +23,7 @@ _COMMON: Final = {
     "mode": "How the name is locked: `write` is exclusive, `read` is shared, and `count` takes semaphore units.",
     "name": "The path as text, for display only. To refer to the same lock, send `path`.",
     "namespace": "The namespace.",
-    "next": "The `cursor` for the next page, or null on the last page.",
+    "next": "The `cursor` for the next page, or null on the last. Rows that move meanwhile may repeat or be missed.",
     "node": "The ID of the node concerned, if any.",
     "notable_start_ms": "The time from which losses, long holds and long waits are known.",
     "now_ms": "The current time on the leader.",

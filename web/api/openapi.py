@@ -444,11 +444,7 @@ def _listing_params(kind: str, searched: str) -> tuple[Parameter, ...]:
         ("search", STRING, f"Return only results whose {searched} contains this text, ignoring case."),
         ("sort", _enum("", *orders) | {"default": orders[0]}, "The sort order. A leading `-` reverses it."),
         ("limit", _count(limits.WEB_LEASES_MAX, limits.WEB_LEASES_MAX), "The maximum number of results."),
-        (
-            "cursor",
-            STRING,
-            "The `next` value of the previous page. A row that has moved since may repeat or be missed.",
-        ),
+        ("cursor", STRING, "The `next` value of the previous page."),
     )
 
 
