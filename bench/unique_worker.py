@@ -1,5 +1,9 @@
 """Measures how fast a Celery worker drains empty `Unique` tasks, with and without signing their reservations.
 
+A worker names itself in the reservation of each task that it has held for 0.05 to 0.1 s without starting it. That takes
+a read and a write, in a background thread, and each duplicate of that task takes one more read. A task that has ended
+by then costs no request.
+
 The broker is a Redis that does not sync its writes, and lessor is one node. Each round queues a backlog, and then
 starts a worker with two processes. The kinds take turns, so that a change in the machine's load affects both alike.
 """
