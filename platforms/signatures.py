@@ -3,7 +3,7 @@
 import inspect
 from annotationlib import Format
 from collections.abc import Callable
-from functools import partial
+from functools import partial, partialmethod
 from types import CellType, CodeType, FunctionType, MethodType
 
 
@@ -18,7 +18,7 @@ def read_signature(function: Callable[..., object], *, follow_wrapped: bool = Tr
 
 
 def _drop_annotations(function: Callable[..., object], *, follow_wrapped: bool) -> Callable[..., object]:
-    """Return a callable with the same parameters. Classes and unbound partial methods keep their annotations."""
+    """Return a callable with the same parameters. A class keeps its annotations, but is refused as a name anyway."""
     drop = partial(_drop_annotations, follow_wrapped=follow_wrapped)
     if isinstance(function, MethodType):
         return MethodType(drop(function.__func__), function.__self__)
@@ -34,6 +34,8 @@ def _drop_annotations(function: Callable[..., object], *, follow_wrapped: bool) 
         defaults, keyword_defaults = getattr(function, "__defaults__", None), getattr(function, "__kwdefaults__", None)
         bare = FunctionType(code, {}, None, defaults, tuple([CellType() for _ in code.co_freevars]), keyword_defaults)
         vars(bare).update(getattr(function, "__dict__", {}))
+        if isinstance(method := vars(bare).get("__partialmethod__"), partialmethod):
+            vars(bare)["__partialmethod__"] = partialmethod(drop(method.func), *method.args, **method.keywords)
         return bare
     call = inspect.getattr_static(type(function), "__call__", None)
     return MethodType(drop(call), function) if isinstance(call, FunctionType) else function

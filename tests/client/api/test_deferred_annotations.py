@@ -2,7 +2,7 @@
 
 import threading
 import uuid
-from functools import cache, partial, wraps
+from functools import cache, partial, partialmethod, wraps
 from typing import TYPE_CHECKING, Annotated
 
 import celery
@@ -68,6 +68,13 @@ class Teller:
     def __call__(self, user: Annotated[int, f"below {Decimal}"], account: int = 42): ...
 
 
+def debit(user: int, currency: Annotated[str, f"not {Decimal}"], account: int = 42): ...
+
+
+class User(int):
+    debit_euros = partialmethod(debit, "EUR")
+
+
 class Proxy:
     def __getattr__(self, name):
         return getattr(with_f_string, name)
@@ -92,6 +99,7 @@ FUNCTIONS = {
     "instance": Teller(),
     "proxy": Proxy(),
     "partial": partial(with_f_string),
+    "partial method": User.debit_euros,
     "wrapper": forward(with_f_string),
     "cache": cache(with_f_string),
 }
