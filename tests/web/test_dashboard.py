@@ -370,7 +370,7 @@ def test_a_past_wait_is_traced_through_the_waiter_ahead_of_it(page: Page, visit:
 
     with (
         stub_api(page, "timeline", history),
-        stub_api(page, "timeline?namespace=default&path", history | {"lanes": lanes[:1]}),
+        stub_api(page, "timeline?path", history | {"lanes": lanes[:1]}),
     ):
         visit(f"lock?path=a-warehouse&{urlencode(FIXED_RANGE)}")
         page.box(".track .bar")
@@ -382,6 +382,26 @@ def test_a_past_wait_is_traced_through_the_waiter_ahead_of_it(page: Page, visit:
         select_the_report()
         assert page.texts(".tooltip dd div") == ["b on orders, 30 s", "e on a-warehouse, 10 s"]
         assert page.texts(".tooltip :is(.unexplained, a)") == []
+
+
+@pytest.mark.deep
+def test_a_selection_outlasts_the_discovery_of_the_default_namespace(page: Page, visit: Visit) -> None:
+    hold_back = """{
+        const original = fetch;
+        const gate = new Promise((resolve) => (window.openGate = resolve));
+        window.fetch = (url, options) =>
+            url.startsWith("api/name?") ? gate.then(() => original(url, options)) : original(url, options);
+    }"""
+    with stub_api(page, "timeline", KNOWN_HISTORY), page.preload(hold_back):
+        visit(f"lock?path=job&{urlencode(FIXED_RANGE)}")
+        page.focus(".timeline")
+        page.press("ArrowRight")
+        page.wait_for(".tooltip", "b held job")
+        page.evaluate("openGate()")
+        page.wait_for(".page-header", "in namespace default")
+        assert "b held job" in page.text(".tooltip")
+        page.press("ArrowLeft")
+        page.wait_for(".tooltip", "b waited 20 s for job")
 
 
 @pytest.mark.deep

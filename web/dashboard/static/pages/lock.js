@@ -37,8 +37,9 @@ export function lockPage() {
   const asked = { namespace: getParam("namespace"), path: getAllParams("path") };
   const details = poll(`name?${lockKey(asked)}&limit=${MAX_ROWS + 1}&breakable`); // one of them may be a mark
   const lock = { ...asked, namespace: asked.namespace || details.data?.namespace || "" }; // the server has a default
-  takeAgesFromTimeline(lock);
-  const log = followEvents(lockKey(lock));
+  // The history is read as `asked`. Otherwise it would reload, and drop its selection, once the namespace is known.
+  takeAgesFromTimeline(asked);
+  const log = followEvents(lockKey(asked));
   const reading = lock.namespace ? pollWork(lock, { isOptional: true }) : null; // "" would mean every namespace
   const isWork = reading?.data?.work.length > 0;
   const evidence = { isUsed: isWork || log.events.length > 0, mayBeWork: !reading || mayHaveOmissions(reading) };
@@ -72,7 +73,7 @@ export function lockPage() {
       )}
       ${card("why", "Why is it waiting?", explanation)}
     </div>
-    ${timelineCard(lock)}
+    ${timelineCard(asked)}
     ${card(
       "holders",
       "Holders",
@@ -86,7 +87,7 @@ export function lockPage() {
       "Waiters, in queue order",
       whenLoaded(details, () => waitersTable(waiters, lock, explained)),
     )}
-    <div class="summary">${activityCharts(lock)}</div>
+    <div class="summary">${activityCharts(asked)}</div>
     ${card("history", "Events", eventsTable(log))}
   `;
   return { title: formatPath(lock.path), section: isWork ? "work" : "leases", content };
