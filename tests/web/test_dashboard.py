@@ -405,6 +405,13 @@ def test_a_selection_outlasts_the_discovery_of_the_default_namespace(page: Page,
 
 
 @pytest.mark.deep
+def test_a_page_without_a_path_shows_only_the_default_namespace(page: Page, visit: Visit) -> None:
+    with stub_api(page, "timeline?namespace=default", KNOWN_HISTORY):
+        visit(f"lock?{urlencode(FIXED_RANGE)}")
+        page.wait_for(".timeline", "job", "prices")
+
+
+@pytest.mark.deep
 @pytest.mark.usefixtures("known_history")
 def test_the_timeline_works_with_the_keyboard(page: Page) -> None:
     page.focus(".timeline")

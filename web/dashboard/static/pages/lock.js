@@ -37,9 +37,10 @@ export function lockPage() {
   const asked = { namespace: getParam("namespace"), path: getAllParams("path") };
   const details = poll(`name?${lockKey(asked)}&limit=${MAX_ROWS + 1}&breakable`); // one of them may be a mark
   const lock = { ...asked, namespace: asked.namespace || details.data?.namespace || "" }; // the server has a default
-  // The history is read as `asked`. Otherwise it would reload, and drop its selection, once the namespace is known.
-  takeAgesFromTimeline(asked);
-  const log = followEvents(lockKey(asked));
+  // A change of scope reloads the history and drops its selection. With a path, the server fills in the namespace.
+  const scope = asked.path.length ? asked : lock;
+  takeAgesFromTimeline(scope);
+  const log = followEvents(lockKey(scope));
   const reading = lock.namespace ? pollWork(lock, { isOptional: true }) : null; // "" would mean every namespace
   const isWork = reading?.data?.work.length > 0;
   const evidence = { isUsed: isWork || log.events.length > 0, mayBeWork: !reading || mayHaveOmissions(reading) };
@@ -73,7 +74,7 @@ export function lockPage() {
       )}
       ${card("why", "Why is it waiting?", explanation)}
     </div>
-    ${timelineCard(asked)}
+    ${timelineCard(scope)}
     ${card(
       "holders",
       "Holders",
@@ -87,7 +88,7 @@ export function lockPage() {
       "Waiters, in queue order",
       whenLoaded(details, () => waitersTable(waiters, lock, explained)),
     )}
-    <div class="summary">${activityCharts(asked)}</div>
+    <div class="summary">${activityCharts(scope)}</div>
     ${card("history", "Events", eventsTable(log))}
   `;
   return { title: formatPath(lock.path), section: isWork ? "work" : "leases", content };
