@@ -37,16 +37,6 @@ def chaos(*arguments: str, bug: str = "") -> tuple[int, dict[str, Any]]:
     return done.returncode, json.loads(done.stdout)
 
 
-def assert_bug_is_reported(bug: str, rules: set[str], directory: Path, *arguments: str) -> None:
-    """Lengthen the run until the bug shows, because one outage on a stalled machine can outlast a short run."""
-    for seconds in ("5", "20", "80"):
-        code, found = chaos("--seconds", seconds, "--history", str(directory / seconds), *arguments, bug=bug)
-        if rules <= {violation["rule"] for violation in found["violations"]}:
-            assert code == 1
-            return
-    pytest.fail(f"no run reported all of {rules}")
-
-
 def test_clients_find_no_violation_while_nodes_are_killed(tmp_path: Path) -> None:
     page, directory = tmp_path / "report.html", tmp_path / "history"
     code, found = chaos("--seconds", "10", "--report", str(page), "--history", str(directory))
@@ -136,14 +126,20 @@ def test_invalid_arguments_are_refused_before_anything_starts(arguments: list[st
     ],
 )
 def test_a_known_bug_is_reported(bug: str, rules: set[str], tmp_path: Path) -> None:
-    assert_bug_is_reported(bug, rules, tmp_path)
+    """These bugs show only while the clients work, and on a busy machine, one outage can outlast the whole run."""
+    code, found = chaos("--seconds", "5", "--faults", "pause a follower", "--history", str(tmp_path), bug=bug)
+    assert code == 1
+    assert rules <= {violation["rule"] for violation in found["violations"]}, found
 
 
 @pytest.mark.mutants
 def test_two_holders_are_reported(tmp_path: Path) -> None:
     """No node is restarted, because it would refuse to load two conflicting grants, and so end the run."""
-    rules = {"one holder, by the tokens that were granted", "one holder, as the clients saw it"}
-    assert_bug_is_reported("two_holders", rules, tmp_path, "--faults", "pause a follower")
+    arguments = ("--seconds", "5", "--faults", "pause a follower", "--history", str(tmp_path))
+    code, found = chaos(*arguments, bug="two_holders")
+    assert code == 1
+    rules = {violation["rule"] for violation in found["violations"]}
+    assert {"one holder, by the tokens that were granted", "one holder, as the clients saw it"} <= rules, found
 
 
 @pytest.mark.mutants
