@@ -15,14 +15,10 @@ from lessor.actors.embedded import Embedded
 from ..support.timeouts import extended_close_timeouts
 from .loops import LOOPS
 
-SOCKET_READING_TESTS = ("test_aio.py", "test_event_loops.py", "test_watches.py")
-"""These also run on a loop without `add_reader`, which changes only how sockets are watched."""
-
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if _defines_coroutine(metafunc.function.__code__):
-        others = ["uvloop", "no-readers"] if metafunc.definition.path.name in SOCKET_READING_TESTS else ["uvloop"]
-        kinds = ["asyncio", *[pytest.param(name, marks=pytest.mark.deep) for name in others]]
+        kinds = ["asyncio", pytest.param("uvloop", marks=pytest.mark.deep)]
         metafunc.parametrize("loop_kind", kinds, indirect=True)
 
 

@@ -15,16 +15,7 @@ Body = Callable[[Client], Coroutine[Any, Any, None]]
 TIMEOUT_S = 50.0
 
 
-class LoopWithoutReaders(asyncio.SelectorEventLoop):
-    """A loop without `add_reader` and `add_writer`, like the Windows proactor loop."""
-
-    def add_reader(self, *_: Any) -> Any:
-        raise NotImplementedError
-
-    remove_reader = add_writer = remove_writer = add_reader
-
-
-LOOPS = {"asyncio": asyncio.SelectorEventLoop, "uvloop": uvloop.new_event_loop, "no-readers": LoopWithoutReaders}
+LOOPS = {"asyncio": asyncio.SelectorEventLoop, "uvloop": uvloop.new_event_loop}
 
 
 async def until(condition: Callable[[], Awaitable[Any]], description: str) -> None:

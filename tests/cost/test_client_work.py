@@ -8,17 +8,13 @@ These calls have no row, because their result depends on the current state of ea
 - a blocking wait inside an event loop, which checks the blocks of that loop's tasks.
 """
 
-import asyncio
 import sys
 import threading
 from collections import Counter
 
 import pytest
 
-import lessor.aio
-from lessor.client.clock import now_ms
-
-from .crowds import KINDS, TTL, Row, list_rows, play
+from .crowds import KINDS, Row, list_rows, play
 
 SMALL, LARGE = 20, 200
 GROWTH_MAX = 1.5 * LARGE / SMALL
@@ -114,45 +110,7 @@ def choose_tier(row):
 @pytest.mark.parametrize("row", [pytest.param(row, marks=choose_tier(row), id=str(row)) for row in list_rows()])
 def test_the_work_of_a_crowd_grows_at_most_linearly(node, row, monkeypatch):
     monkeypatch.setattr("lessor.client.shared.settings._configured", None)  # a crowd configures the default client
-    # Tracing makes the loop late. Another thread then visits its leases by the clock, whatever the callers do.
-    # The next test counts such a visit.
-    monkeypatch.setattr("lessor.client.aio.late_renewals.LateRenewals.start_if_due", lambda _: None)
     for _ in range(ATTEMPTS):
         if not (excess := find_excess(node.endpoints, row)):
             break
     assert excess == {}
-
-
-def test_a_visit_to_the_leases_of_a_late_loop_grows_at_most_linearly(node, monkeypatch):
-    async def count_visit(size):
-        async with lessor.aio.connect(node.endpoints) as client:
-            await asyncio.gather(*(client.acquire(f"late {size} {number}", ttl=TTL) for number in range(size)))
-            engine, steps = client._connection._engine, Steps()
-            with monkeypatch.context() as patch:
-                patch.setattr(engine.protocol, "wake_at_ms", lambda: 0)
-                with steps:
-                    engine.late_loop_check.check(now_ms())
-        assert steps.result["lessor.client.aio.late_renewals LateRenewals._is_due"] >= size  # it saw every lease
-        return steps.result.total()
-
-    small, large = (asyncio.run(count_visit(size)) for size in (SMALL, LARGE))
-    assert large <= GROWTH_MAX * small
-
-
-def test_the_check_of_a_loop_that_is_on_time_visits_no_lease(node, monkeypatch):
-    """It runs ten times a second for every client, and a process may have a thousand."""
-    monkeypatch.setattr("lessor.client.aio.late_loop.REVIEW_INTERVAL_MS", 1_000 * 3_600)
-
-    async def count_check():
-        async with lessor.aio.connect(node.endpoints) as client:
-            await client.acquire("on time", ttl=TTL)
-            engine, steps = client._connection._engine, Steps()
-            with monkeypatch.context() as patch:
-                patch.setattr(engine.protocol, "wake_at_ms", lambda: now_ms() + 1_000 * TTL)
-                with steps:
-                    engine.late_loop_check.check(now_ms())
-        return steps.result
-
-    steps = asyncio.run(count_check())
-    assert steps["lessor.client.aio.late_loop LateLoopCheck.check"] > 0
-    assert [step for step in steps if "lease" in step.lower()] == []

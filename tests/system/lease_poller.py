@@ -165,6 +165,7 @@ def run_in_fork(work: Callable[[], None]) -> None:
 def main(api: str, endpoints: str, name: str, ttl: float, file: str) -> None:
     """Hold the lease through the given API."""
     sys.setswitchinterval(0.05)  # let the probing thread run ahead of any that could report a loss
+    sys.setswitchinterval = lambda _: None  # also while the lease is held
     if api == "asyncio":
         asyncio.run(hold_in_task(endpoints, name, ttl, ProbeRecorder(file)))
         return

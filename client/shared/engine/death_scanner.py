@@ -1,6 +1,6 @@
 """The thread that creates a client's file in a session directory, and looks there for the files of dead clients.
 
-It does all the slow work with files, so that the directory can hold up neither renewals nor an event loop.
+It does all the slow work with files, so that the directory cannot hold up renewals.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Turns a `local:DIR` endpoint into an address and a key: directly for tools, and in the background for engines."""
+"""Turns a `local:DIR` endpoint into an address and a key: directly for tools, and in the background for the engine."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -43,7 +43,7 @@ def to_addresses(endpoints: Sequence[str], key: KeyFile = None) -> tuple[Sequenc
 
 
 class Lookup:
-    """Finds the node on a thread, because an engine must keep reporting expired leases, and may share an event loop."""
+    """Finds the node on a thread, because the engine must keep reporting expired leases."""
 
     def __init__(self, directory: Path) -> None:
         from ...runtime import local_node  # noqa: F401, PLC0415 - a fork during an import on the thread could deadlock

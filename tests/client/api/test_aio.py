@@ -218,7 +218,7 @@ def test_concurrent_requests_travel_in_one_packet(
     async def body(unused: Client) -> None:
         async with lessor.aio.connect(node.endpoints, unused.namespace, session_timeout=600) as client:
             await client.describe("x")
-            pump = client._connection._engine._pump  # type: ignore[union-attr]
+            pump = client._connection._engine._pump
             # ZeroMQ may report the connection after its first response. The next request then goes alone, as a probe.
             while pump.protocol not in connected:
                 await client.describe("x")
@@ -233,8 +233,8 @@ def test_concurrent_requests_travel_in_one_packet(
             with monkeypatch.context() as patched:
                 patched.setattr(pump, "send", send)
                 tasks = [asyncio.create_task(client.describe(f"name {number}")) for number in range(3)]
-                if wakeup_between_tasks:  # as the polling thread of a loop without readers may schedule it
-                    asyncio.get_running_loop().call_soon(client._connection._engine._on_readable, *pump.descriptors)
+                if wakeup_between_tasks:
+                    asyncio.get_running_loop().call_soon(client._connection._engine.wake)
                 await asyncio.gather(*tasks, *[client.describe(f"name {number}") for number in range(3, 100)])
             assert sent == [100], "all in one packet"
 
@@ -446,7 +446,7 @@ def test_a_failing_engine_fails_all_calls_and_loses_its_leases(
             await client.describe("x")
         assert caught.value.indefinite
         assert lease.loss is Loss.FAILED
-        assert "the client's engine failed" in caplog.text
+        assert "the client's thread failed" in caplog.text
         with pytest.raises(ClientClosed):
             await client.describe("x")
         async with connect_another(node, client) as other:

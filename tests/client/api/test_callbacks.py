@@ -122,7 +122,7 @@ def test_coroutine_callbacks_run_one_after_another_and_survive_errors(
         async with client.lock("x") as lease:
             lease.on_change(slow)
             lease.on_change(lambda _, state: calls.append(("plain", state)))
-            held_leases._set_state(lease._record, LeaseState.JEOPARDY)
+            client._connection.run_step(lambda: held_leases._set_state(lease._record, LeaseState.JEOPARDY))
         assert calls == []
         go_on.set()
 

@@ -11,6 +11,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 import lessor
+from lessor.client.aio.loop import resolve
 from lessor.client.operations import Events
 from lessor.client.sansio import feed as topics
 from lessor.client.sansio.cluster import NO_HISTORY
@@ -228,7 +229,7 @@ def test_hints_do_not_pile_up_in_a_stopped_loop(node, client):
             with patch.object(loop, "call_soon_threadsafe", wraps=loop.call_soon_threadsafe) as schedule:
                 until(lambda: (client.acquire("x").release(), state._unread_hints > 20)[1], "many hints")
             assert (await reader).kind == "granted"
-            return [call for call in schedule.call_args_list if call.args[0].__name__ == "set_result"]
+            return [call for call in schedule.call_args_list if getattr(call.args[0], "func", None) is resolve]
 
     assert len(asyncio.run(block())) <= 1
 

@@ -73,8 +73,8 @@ def test_the_asyncio_client_closes_the_connections_of_its_probes(tmp_path: Path)
         async with lessor.aio.connect(ordered) as client:
             for name in "xy":
                 assert (await client.acquire(name)).held
-            engine = client._connection._ensure_engine()
-            assert set(engine._pump._dealers) == engine.protocol._requests.probes._used
+            engine = client._connection._engine
+            until(lambda: set(engine._pump._dealers) == engine.protocol._requests.probes._used, "the probes are closed")
 
     with ExitStack() as stack:
         for node in endpoints:

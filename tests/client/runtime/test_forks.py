@@ -30,6 +30,7 @@ def in_child(work):
 
 # A thread that waits for the GIL asks for it after this time. In a child without hooks, nobody would take it over.
 sys.setswitchinterval(600)
+sys.setswitchinterval = lambda _: None
 """
 
 BLOCKING = """

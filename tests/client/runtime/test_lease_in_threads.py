@@ -1,14 +1,13 @@
-"""The plain methods of an asyncio lease leave the client's state to its event loop, whichever thread calls them."""
+"""The plain methods of an asyncio lease leave the client's state to its engine, whichever thread calls them."""
 
 import asyncio
-import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import lessor
 from lessor.client import clock
-from lessor.client.shared.connection import BaseConnection
+from lessor.client.shared.engine.thread import Engine
 
 from ...support.waiting import until
 
@@ -30,21 +29,18 @@ def run(url, body):
     asyncio.run(main(), debug=True)
 
 
-async def call_in_thread(function, *arguments):
-    """Call a function in another thread, and let the event loop run the steps that it has scheduled."""
-    await asyncio.to_thread(function, *arguments)
-    await asyncio.sleep(0)  # in Python 3.15, `to_thread` does not yield to the loop if the thread has already finished
+def record_jobs(monkeypatch):
+    jobs, submit = [], Engine.submit
+    monkeypatch.setattr(Engine, "submit", lambda engine, job: (jobs.append(job), submit(engine, job)))
+    return jobs
 
 
 @pytest.mark.parametrize("use", USES)
-def test_the_step_runs_in_the_event_loop(namespace_url, monkeypatch, use):
+def test_the_step_is_left_to_the_engine(namespace_url, monkeypatch, use):
     async def body(lease):
-        threads, run_step = [], BaseConnection.run_step
-        monkeypatch.setattr(
-            BaseConnection, "run_step", lambda *arguments: (threads.append(threading.get_ident()), run_step(*arguments))
-        )
-        await call_in_thread(USES[use], lease)
-        assert threads == [threading.get_ident()]
+        jobs = record_jobs(monkeypatch)
+        await asyncio.to_thread(USES[use], lease)
+        assert len(jobs) == 1
 
     run(namespace_url, body)
 
@@ -53,18 +49,18 @@ def test_progress_from_a_thread_counts(namespace_url):
     async def body(lease):
         before = lease._record.progress_at_ms
         until(lambda: clock.now_ms() > before, "the clock advances", interval=0.001)
-        await call_in_thread(lease.progress)
+        await asyncio.to_thread(lease.progress)
         assert lease._record.progress_at_ms > before
 
     run(namespace_url, body)
 
 
-def test_a_tight_loop_leaves_at_most_one_step_per_millisecond(namespace_url):
+def test_a_tight_loop_leaves_at_most_one_step_per_millisecond(namespace_url, monkeypatch):
     async def body(lease):
-        start_ms = clock.now_ms()
+        start_ms, jobs = clock.now_ms(), record_jobs(monkeypatch)
         with ThreadPoolExecutor(1) as pool:  # this blocks the event loop
             pool.submit(lambda: [lease.progress() for _ in range(10_000)]).result()
-        assert 0 < len(lease._connection._steps) <= clock.now_ms() - start_ms + 1
+        assert 0 < len(jobs) <= clock.now_ms() - start_ms + 1
 
     run(namespace_url, body)
 

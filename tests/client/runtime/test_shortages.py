@@ -161,7 +161,7 @@ def test_an_asyncio_client_that_fails_without_a_thread_notifies_all_callers(
         async with lessor.aio.connect(node.endpoints, request.node.name) as client:  # its lease stays behind
             lease = await client.acquire("x", ttl=600, timeout=60)
             let_fail(monkeypatch, client._connection.protocol, Panic)
-            with no_threads(), pytest.raises(lessor.Unavailable, match="the client's engine failed"):
+            with no_threads(), pytest.raises(lessor.Unavailable, match="the client's thread failed"):
                 await asyncio.wait_for(client.describe("x"), 60)
             await asyncio.wait_for(lease.lost.wait(), 60)
 

@@ -35,6 +35,8 @@ async def hold():
                 pass
     except lessor.LeaseLost:
         print("lost", flush=True)
+    except lessor.LessorError as error:
+        print("refused" if "needs native threads" in str(error) else error, flush=True)
     else:
         print("kept", flush=True)
 

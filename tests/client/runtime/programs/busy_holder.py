@@ -1,0 +1,86 @@
+"""Runs Python without ever releasing the GIL, and prints whether the holder has kept what it had.
+
+The application's switch interval is an hour, so no other thread gets a turn unless lessor shortens it. That stands in
+for a loop of short system calls, which starves them only on an idle machine.
+"""
+
+import asyncio
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import lessor.aio
+
+case, url, ttl = sys.argv[1], sys.argv[2], float(sys.argv[3])
+sys.setswitchinterval(3600)
+
+
+def compute():
+    end = time.monotonic() + 1.5 * ttl
+    while time.monotonic() < end:
+        pass
+
+
+def hold(url=url, *, lease_ttl=ttl, **options):
+    with lessor.connect(url, **options) as client, client.lock("x", ttl=lease_ttl) as lease:
+        compute()
+        return bool(client.validate(lease.token))
+
+
+def hold_in_thread():
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(hold).result()
+
+
+def hold_on_embedded_node():
+    with lessor.embedded() as node:
+        return hold(node.endpoints)
+
+
+async def hold_in_task():
+    async with lessor.aio.connect(url) as client, client.lock("x", ttl=ttl) as lease:
+        compute()
+        return bool(await client.validate(lease.token))
+
+
+def wait_in_queue():
+    """The test holds the lock, so this process holds nothing."""
+    with lessor.connect(url, session_timeout=ttl) as client:
+        ThreadPoolExecutor(1).submit(client.acquire, "taken")  # it fails once the client is closed
+        while not client.waiting():
+            time.sleep(0.01)
+        before = [view.claim for view in client.describe("taken")]
+        time.sleep(1.5)  # longer than the interval stays short after a request
+        compute()
+        return [view.claim for view in client.describe("taken")] == before
+
+
+def run_shard():
+    outcomes, is_done = [], threading.Event()
+
+    def follow(shard):
+        compute()
+        outcomes.append(shard.active)
+        is_done.set()
+        shard.sleep()
+
+    with lessor.connect(url) as client:
+        lessor.spread("feeds", ["a"], follow, ttl=ttl, settle=0, until=is_done, client=client)
+    return outcomes[0]
+
+
+CASES = {
+    "blocking": hold,
+    "thread": hold_in_thread,
+    "asyncio": lambda: asyncio.run(hold_in_task()),
+    "session": lambda: hold(lease_ttl=None, session_timeout=ttl),
+    "queue": wait_in_queue,
+    "shard": run_shard,
+    "embedded": hold_on_embedded_node,
+}
+
+try:
+    print("kept" if CASES[case]() else "lost")
+except lessor.LeaseLost:
+    print("lost")
