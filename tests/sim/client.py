@@ -101,6 +101,10 @@ class SimClient:
             and (self.now_ms < self.protocol.safe_until_ms(record))
         )
 
+    def is_lease_wanted(self, lease: LeaseRecord) -> bool:
+        """Return whether the engine has to renew a lease that is kept alive. Only an event loop can excuse it."""
+        return True
+
     # --- stalls, death and restart -----------------------------------------------------------------------------------
 
     def pause(self, for_us: int, *, suspend: bool = False) -> None:

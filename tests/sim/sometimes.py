@@ -132,6 +132,7 @@ RARE: Final = (
     "the tokens of a cluster raised",
     "a refusal repeated by a client",
     "an early call that waits",  # only with `scheduled`; `test_jobs` requires it
+    "a grant for a stalled event loop",  # only with `event_loops`; `test_event_loops` requires it
     # `test_refusals` requires the rest
     "a release that revealed a lease ended with its session",
     "a release that revealed a lease released",

@@ -14,6 +14,7 @@ from lessor.core.wire.requests import Busy
 
 if TYPE_CHECKING:
     from ..client import SimClient
+    from ..event_loops import LoopClient, LoopLease
     from ..history import Op
     from ..node import Node
     from ..releases import ReleaseHistory
@@ -140,6 +141,9 @@ class Checker:
     def live_waiters_served(self, first: "Op", second: "Op") -> None:
         """One of two calls for a lock has ended, after a disturbance that must not change their order."""
 
+    def loop_observed(self, client: "LoopClient", leases: Sequence["LoopLease"]) -> None:
+        """In a healthy cluster, time has passed for a client with an event loop, or that loop's condition changes."""
+
     def death_reported(self, process: str) -> None:
         """A client has completed its report of this process, and deleted the file."""
 
@@ -185,6 +189,7 @@ class Hooks:
     idle_call_ended: list[Checker]
     behind_dead_waiter: list[Checker]
     live_waiters_served: list[Checker]
+    loop_observed: list[Checker]
     death_reported: list[Checker]
     finished: list[Checker]
 

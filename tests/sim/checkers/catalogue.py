@@ -33,6 +33,7 @@ from .availability import Availability
 from .base import Checker
 from .bounded_work import BoundedWork
 from .cached_locks import CachedBlocks, CachedTenure
+from .event_loops import LiveLoopKeeps, StalledLoopLoses
 from .floods import FloodIsolation
 from .internal_errors import NoInternalErrors
 from .linearizable import Linearizable
@@ -117,6 +118,8 @@ ALL: tuple[type[Checker], ...] = (
     RefusedReleases,
     SharedRenewals,
     KeptAlive,
+    LiveLoopKeeps,
+    StalledLoopLoses,
     DefiniteOutcomes,
     ResourceBounds,
     HostileInput,

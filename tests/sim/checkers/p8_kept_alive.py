@@ -30,7 +30,7 @@ class KeptAlive(Checker):
             if not (lease.is_kept_alive and lease.ttl_ms) or lease.hold_until_ms or lease.progress_ms:
                 continue
             until_ms, now_ms = protocol.safe_until_ms(lease), client.now_ms
-            if lease.renewing or 0 < lease.hold_limit_ms <= lease.expires_at_ms:
+            if lease.renewing or 0 < lease.hold_limit_ms <= lease.expires_at_ms or not client.is_lease_wanted(lease):
                 self.idle_since_ms.pop(lease, None)
                 continue
             idle_since_ms = self.idle_since_ms.setdefault(lease, now_ms)
