@@ -97,6 +97,7 @@ class LoopClient(ProbeClient):
 
     def __init__(self, world: "World", number: int) -> None:
         self.loop = SimLoop(world)
+        self._results: list[Callable[[], None]] = []
         self._probed_ms: int | None = None
         super().__init__(world, number)
         self._answered_ms = self.now_ms
@@ -111,13 +112,20 @@ class LoopClient(ProbeClient):
             now_ms, is_running=self.loop.is_running, probed_ms=self._probed_ms, answered_ms=self._answered_ms
         )
         self.protocol.handle_loop_state(state)
-        if self._probed_ms is None:
+        super().turn()
+        is_in_doubt = now_ms - self._answered_ms > event_loop.LATE_MS or state is not event_loop.LoopState.ON_TIME
+        if self._probed_ms is None and (self._results or is_in_doubt):
             self._probed_ms = now_ms
             self.loop.call_soon(self._answer_probe)
-        super().turn()
+
+    def deliver(self, resume_task: Callable[[], None]) -> None:
+        """Pass a result to its task, with the next probe."""
+        self._results.append(resume_task)
 
     def _answer_probe(self) -> None:
         self._probed_ms, self._answered_ms = None, self.now_ms
+        while self._results:
+            self.loop.call_soon(self._results.pop(0))
         if self.protocol.loop_state is not event_loop.LoopState.ON_TIME:
             self.wake()
 
@@ -151,7 +159,7 @@ class LoopApplication(Loader):
             if self.client.loop.condition.is_stalled:
                 self.world.mark("a grant for a stalled event loop")
             if self.world.random() < 0.5:
-                self.client.loop.call_soon(partial(self._start_work, lease))
+                self.client.deliver(partial(self._start_work, lease))
 
     def _start_work(self, lease: LoopLease) -> None:
         if not lease.record.has_ended:
