@@ -170,10 +170,11 @@ nav:
           - internals/decisions/0015-a-majority-first.md
           - internals/decisions/0016-interpreter-assumptions.md
           - internals/decisions/0017-renewals-name-their-leases.md
-          - internals/decisions/0018-an-engine-for-each-api.md
+          - internals/decisions/0018-one-engine.md
           - internals/decisions/0019-marks.md
           - internals/decisions/0020-waiting.md
           - internals/decisions/0021-combined-limits.md
           - internals/decisions/0022-session-directory.md
           - internals/decisions/0023-spread.md
           - internals/decisions/0024-work.md
+          - internals/decisions/0025-switch-interval.md
