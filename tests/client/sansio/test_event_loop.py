@@ -2,6 +2,7 @@
 
 import pytest
 
+from lessor.client.errors import AcquireTimeout
 from lessor.client.sansio.event_loop import LATE_MS, LoopState, classify_loop
 from lessor.client.sansio.extensions.standing_claim import RETRY_MS_MIN, StandingClaim
 from lessor.client.shared.success_mark import SuccessMark
@@ -270,6 +271,24 @@ def test_a_claim_leaves_its_queue_with_the_session_and_returns_with_the_loop(wor
     set_loop(client, state)
     world.run(SESSION_MS + TRANSIT_MS)
     assert world.claims(waiting.tag) == []
+    release()
+    world.run(LONG_MS)
+    assert not waiting.done
+    set_loop(client, ON_TIME)
+    world.finish(waiting, within_ms=2 * TRANSIT_MS)
+    assert_kept(client, waiting.lease)
+
+
+@pytest.mark.parametrize("work_ttl_ms", [TTL_MS, 4 * SESSION_MS], ids=["same session", "new sessions"])
+def test_the_renewals_for_a_late_loop_do_not_keep_its_claims_queued(world, client, work_ttl_ms):
+    hold(client, ttl_ms=work_ttl_ms, has_work=True)
+    waiting, release = wait_behind_a_holder(client)
+    timed = client.acquire("taken", TTL_MS, LONG_MS)
+    set_loop(client, LATE)
+    world.run(4 * SESSION_MS // 3 + TRANSIT_MS)
+    assert world.claims(waiting.tag) == world.claims(timed.tag) == []
+    world.finish(timed, within_ms=LONG_MS)
+    assert isinstance(timed.value, AcquireTimeout)
     release()
     world.run(LONG_MS)
     assert not waiting.done
