@@ -219,6 +219,16 @@ def test_a_loop_that_resumes_just_before_the_deadline_keeps_its_lease(world, cli
     assert_kept(client, lease)
 
 
+@any_ttl
+def test_a_stopped_loop_is_polled_while_a_lease_is_in_jeopardy(world, client, ttl_ms):
+    lease = hold(client, ttl_ms=ttl_ms, has_work=True)
+    set_loop(client, STOPPED)
+    world.until(lambda: lease.state is LeaseState.JEOPARDY)
+    while not lease.has_ended:
+        assert client.protocol.wake_at_ms() <= client.now_ms + LATE_MS
+        world.run(LATE_MS)
+
+
 @any_stall
 def test_a_stall_between_two_renewals_causes_no_traffic(world, client, state):
     hold(client)
