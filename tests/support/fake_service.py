@@ -99,7 +99,7 @@ class Outcome:
 
 
 class FakeClient:
-    """Drives a `Protocol` as `client/sync/engine.py` does, on its own clock."""
+    """Drives a `Protocol` as `client/shared/engine/thread.py` does, on its own clock."""
 
     def __init__(
         self,
