@@ -51,7 +51,7 @@ def long_grace_periods(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let the service confirm a timeout or a cancel even if the machine stalls, so that the outcome is definite."""
     monkeypatch.setattr("lessor.client.sansio.acquire.RESPONSE_GRACE_MS", 60_000)
     # Patch the originals last, or a module that is first imported here would keep the long value.
-    for module in ("aio.recipes.cached_lock", "sync.recipes.cached_lock", "shared.waiting", "sansio.acquire"):
+    for module in ("shared.waiting", "sansio.acquire"):
         monkeypatch.setattr(f"lessor.client.{module}.WITHDRAW_GRACE_MS", 60_000)
 
 

@@ -142,10 +142,10 @@ class LeaseCache[L]:
     # --- rules -------------------------------------------------------------------------------------------------------
 
     def _is_safe(self, entry: _Entry[L], now_ms: int) -> bool:
-        record, protocol = entry.record, self.protocol
+        record = entry.record
         if record.has_ended or record.in_doubt or record.resources is not entry.resources:
             return False
-        return now_ms + (record.ttl_ms or protocol.session_timeout_ms) // 3 < protocol.safe_until_ms(record)
+        return not self.protocol.is_nearly_over(record, now_ms)
 
     def _tenure_end_ms(self, entry: _Entry[L]) -> int:
         if entry.record.contended:

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from types import TracebackType
@@ -13,11 +12,10 @@ from typing import Any, Final, TypeVar, cast
 from ....core.wire.commands import FOREVER
 from ...clock import now_ms
 from ...durations import Duration, to_milliseconds
-from ...errors import AcquireTimeout, LeaseLost, LockMisused, ServiceBusy, Unavailable
+from ...errors import AcquireTimeout, LockMisused, Unavailable
 from ...resources import Name, format_resources
 from ...runtime.task_ids import refer_to_thread
 from ...runtime.with_statement import CallSite, WithStatement
-from ...sansio.acquire import WITHDRAW_GRACE_MS
 from ...sansio.extensions.lease_cache import LeaseCache, Turn
 from ...shared import task_leases
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
@@ -234,29 +232,13 @@ class CachedLock(BaseLock):
             cache.keep(lease, lease._record, now_ms())
 
         options, deadline_ms = self._options, start_ms + self._options.wait_ms
-        while True:
-            cache.discard()
-            if options.wait_ms not in (0, FOREVER):
-                options = replace(options, wait_ms=max(1, deadline_ms - now_ms()))
-            try:
-                lease = client._acquire(options, on_acquired=keep)
-            except Unavailable as error:
-                if not waited or now_ms() < deadline_ms:
-                    raise
-                # Local blocks may have used up nearly all of the time, so do not blame the service.
-                raise AcquireTimeout(f"{self._name} was not granted in time", indefinite=error.indefinite) from error
-            if not cache.is_safe(now_ms()):
-                self._extend(client, lease, deadline_ms)
-            if cache.is_safe(now_ms()):
-                return lease
-            if now_ms() >= deadline_ms:
-                raise AcquireTimeout(f"{self._name} was granted with too little of its TTL left; use a longer ttl")
-
-    def _extend(self, client: LeaseClient, lease: Lease, deadline_ms: int) -> None:
-        """Try to save a grant that arrived late, or only looks old after a failover. A new claim would queue last."""
-        timeout = max(0.001, min(lease.remaining(), (deadline_ms + WITHDRAW_GRACE_MS - now_ms()) / 1000))
-        with suppress(LeaseLost, Unavailable, ServiceBusy):
-            if lease._record.ttl_ms:
-                lease.renew(timeout=timeout)
-            else:
-                client.ping(timeout)
+        cache.discard()
+        if options.wait_ms not in (0, FOREVER):
+            options = replace(options, wait_ms=max(1, deadline_ms - now_ms()))
+        try:
+            return client._acquire(options, on_acquired=keep)
+        except Unavailable as error:
+            if not waited or now_ms() < deadline_ms:
+                raise
+            # Local blocks may have used up nearly all of the time, so do not blame the service.
+            raise AcquireTimeout(f"{self._name} was not granted in time", indefinite=error.indefinite) from error

@@ -17,7 +17,6 @@ import pytest
 import lessor
 from lessor import AcquireTimeout, BadRequest, ClientClosed, LeaseLost, LockMisused
 from lessor.actors.embedded import Embedded
-from lessor.client.sansio.extensions.lease_cache import LeaseCache
 from lessor.recipes import CachedLock
 
 from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
@@ -142,24 +141,6 @@ def test_a_lease_lost_in_a_block_raises_and_the_next_block_still_waits(
         until(lambda: count_turns(one) == 2, "the thread is queued")
         assert one.leases() == []
     assert following.result(60) > lease.token
-
-
-@pytest.mark.parametrize("ttl", [600, None])
-def test_a_grant_near_its_deadline_is_extended_before_the_block(
-    make: Callable[..., lessor.Client], monkeypatch: pytest.MonkeyPatch, ttl: int | None
-) -> None:
-    keep, tokens = LeaseCache.keep, []
-
-    def keep_late(cache: LeaseCache[Any], lease: lessor.Lease, record: Any, now_ms: int) -> None:
-        tokens.append(record.token)
-        record.expires_at_ms -= 450_000
-        cache.protocol.session.expires_at_ms -= 450_000  # type: ignore[union-attr]
-        keep(cache, lease, record, now_ms)
-
-    monkeypatch.setattr(LeaseCache, "keep", keep_late)
-    with make(session_timeout=600).cached_lock("x", ttl=ttl, timeout=60) as lease:
-        assert lease.remaining() > 200
-        assert tokens == [lease.token]
 
 
 @pytest.mark.slow
