@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from lessor.client.sansio.held_leases import STALL_MS
 from lessor.client.sansio.records import LeaseRecord
+from lessor.client.sansio.stalls import STALL_MS
 from lessor.client.states import LeaseState, Loss
 from lessor.core.wire.commands import Release, Renew
 from lessor.core.wire.requests import Request, Response
@@ -225,7 +225,7 @@ def test_a_short_stall_is_not_given_as_the_reason() -> None:
     client = world.client()
     lease = held(client, auto_renew=False)
     world.run(client.protocol.safe_until_ms(lease) - client.now_ms - 1)
-    stall(client, STALL_MS)
+    stall(client, 3 * STALL_MS)
     assert lease.reason == "it expired"
 
 

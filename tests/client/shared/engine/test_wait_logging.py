@@ -10,7 +10,7 @@ import pytest
 import lessor
 from lessor.client import clock
 from lessor.client.sansio.calls import Call
-from lessor.client.sansio.protocol import STALL_MS
+from lessor.client.sansio.stalls import STALL_MS
 from lessor.client.shared.engine.progress_log import ProgressLog, WatchLog
 from lessor.core.wire.commands import OpenSession, Operation, Ping
 
