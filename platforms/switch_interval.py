@@ -6,7 +6,7 @@ call per interval can keep every other thread out for a minute. The cure is an i
 a loop with longer steps is then preempted, and one with shorter steps is soon caught between two of them.
 
 That interval preempts our threads too. If the application then keeps the GIL in a long C call each time, they advance
-by only 0.1 ms per call. So after such a call, `Stalls` lets a thread take its turn in one piece.
+by only 0.1 ms per call. So after such a call, `LongCalls` lets a thread take its turn in one piece.
 
 Nothing here takes a lock, because signal handlers and the garbage collector may call it at any point.
 """
@@ -54,7 +54,7 @@ def restore(user: object) -> None:
             _apply()
 
 
-class Stalls:
+class LongCalls:
     """Notices when one thread has waited long for the GIL, and relaxes a short interval for that thread's turns.
 
     A thread that has to wait while the interval is relaxed can starve. So after a single stall, the interval is relaxed

@@ -225,18 +225,66 @@ def test_a_loop_that_resumes_keeps_its_lease_even_if_its_first_task_keeps_the_gi
     assert wake(holder) == "ready"
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("looks", ["lease.held", "not lease._record.has_lapsed"], ids=["seen", "unseen"])
-def test_a_node_that_wakes_too_late_does_not_revive_a_lease(spawn, client, directory, looks):
+def outwait_node(client, directory, looks="lease.held"):
+    """Return the work of a holder that stops its node until the lease is lost."""
     client.revision()
     node = directory.read_record().pid
-    work = (
+    return (
         f"os.kill({node}, {signal.SIGSTOP:d})\n    while {looks}: time.sleep(0.01)\n"
         f"    os.kill({node}, {signal.SIGCONT:d}); hog(); print(lease.held, flush=True); hog()"
     )
-    holder = spawn(in_asyncio("client.lock('job', ttl=TTL) as lease", work))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("looks", ["lease.held", "not lease._record.has_lapsed"], ids=["seen", "unseen"])
+def test_a_node_that_wakes_too_late_does_not_revive_a_lease(spawn, client, directory, looks):
+    work = "lease = await client.acquire('job', ttl=TTL); " + outwait_node(client, directory, looks)
+    holder = spawn(in_asyncio("client.lock('other')", work))
     assert client.acquire("job", timeout=60)
     assert wake(holder) == "False"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("api", ["sync", "aio"])
+def test_a_block_that_was_told_of_a_loss_keeps_others_out_until_it_ends(spawn, client, directory, api):
+    block, work = "client.lock('job', ttl=TTL) as lease", outwait_node(client, directory)
+    program = f"with {block}:\n    {work}" if api == "sync" else in_asyncio(block, work)
+    holder = spawn(f"try: exec({program!r})\nexcept lessor.LeaseLost: print('lost', flush=True)")
+    outlast_ttl(client)
+    assert client.try_acquire("job") is None
+    assert wake(holder) == "False"
+    assert holder.stdout.readline() == "hogging\n"
+    assert wake(holder) == "lost"
+    assert client.acquire("job", timeout=60)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("api", ["sync", "aio"])
+@pytest.mark.parametrize("first", ["the holder", "its engine"])
+def test_a_block_ends_well_after_the_whole_host_has_paused(spawn, client, directory, api, first):
+    """The holder resumes first, and `first` finds the deadline passed. Only then does the node resume."""
+    client.revision()
+    node = directory.read_record().pid
+    notice = "threading.Thread(target=lease.check).start()" if first == "the holder" else "pass"
+    work = (
+        f"os.kill({node}, {signal.SIGSTOP:d}); hog(); {notice}\n"
+        "    while not (lease._record.node_grace[1] > lessor.client.clock.now_ms() or lease._record.has_lapsed):"
+        " time.sleep(0.01)\n"
+        "    assert lease.expire_time_with_safety_gap(0).timestamp() <= time.time()\n"
+        f"    os.kill({node}, {signal.SIGCONT:d}); print(lease.held, flush=True); hog()"
+    )
+    block = "client.lock('job', ttl=TTL) as lease"
+    patience = "import threading; lessor.client.sansio.held_leases.NODE_GRACE_MS = 200_000\n"
+    try:
+        holder = spawn(patience + (f"with {block}:\n    {work}" if api == "sync" else in_asyncio(block, work)))
+        paused_at = time.monotonic()
+        until(lambda: time.monotonic() > paused_at + TTL + 0.5, "the holder's deadline has passed")
+        assert wake(holder) == "True"
+    finally:
+        os.kill(node, signal.SIGCONT)
+    assert holder.stdout.readline() == "hogging\n"
+    assert client.try_acquire("job") is None
+    assert wake(holder) == "ready"
 
 
 @pytest.mark.slow
