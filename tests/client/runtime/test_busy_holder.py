@@ -90,6 +90,12 @@ def test_a_process_that_computes_keeps_what_it_has(namespace_url, case):
         assert any(run(program, case, namespace_url, str(ttl)) == "kept\n" for ttl in escalating_timeouts(2))
 
 
+@pytest.mark.slow
+def test_a_task_that_makes_long_c_calls_keeps_its_lock(namespace_url):
+    program = read_program(__file__, "busy_holder.py")
+    assert any(run(program, "long calls", namespace_url, str(ttl)) == "kept\n" for ttl in (4, 4, 40))
+
+
 @pytest.mark.parametrize("rule", RULES)
 def test_the_switch_interval(namespace_url, rule):
     run(PRELUDE + RULES[rule], namespace_url)

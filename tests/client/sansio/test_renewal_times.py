@@ -62,3 +62,13 @@ def test_a_held_lease_is_renewed(obtain, age_ms):
     world.run(2 * TTL_MS)
     assert client.holds(lease)
     assert world.service.kinds.count("renewed") <= 8
+
+
+@pytest.mark.parametrize(("stall_ms", "renewals"), [(TTL_MS // 100, 0), (TTL_MS // 8, 1)])
+def test_a_renewal_is_sent_early_if_further_stalls_would_make_it_late(stall_ms, renewals):
+    world = World()
+    client = world.client()
+    finish(world, client.acquire("x", TTL_MS))
+    client.begin(lambda _: client.protocol.expect_stalls(stall_ms))
+    world.run(100)
+    assert world.service.kinds.count("renewed") == renewals

@@ -5,6 +5,7 @@ for a loop of short system calls, which starves them only on an idle machine.
 """
 
 import asyncio
+import ctypes
 import sys
 import threading
 import time
@@ -38,9 +39,15 @@ def hold_on_embedded_node():
         return hold(node.endpoints)
 
 
-async def hold_in_task():
+def make_long_calls():
+    end = time.monotonic() + 1.5 * ttl
+    while time.monotonic() < end:
+        ctypes.PyDLL(None).usleep(300_000)  # this keeps the GIL
+
+
+async def hold_in_task(work=compute):
     async with lessor.aio.connect(url) as client, client.lock("x", ttl=ttl) as lease:
-        compute()
+        work()
         return bool(await client.validate(lease.token))
 
 
@@ -74,6 +81,7 @@ CASES = {
     "blocking": hold,
     "thread": hold_in_thread,
     "asyncio": lambda: asyncio.run(hold_in_task()),
+    "long calls": lambda: asyncio.run(hold_in_task(make_long_calls)),
     "session": lambda: hold(lease_ttl=None, session_timeout=ttl),
     "queue": wait_in_queue,
     "shard": run_shard,
