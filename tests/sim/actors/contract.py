@@ -40,7 +40,8 @@ STAGED_WRITES = (BeginInstall, DropRecords, StageRecords)
 """These join a transaction that a later turn commits."""
 
 MAX_IDLE_TURNS = 10
-"""The number of turns without any effect that a role may take in one millisecond of its clock."""
+"""The number of turns without any effect that a role may take in one millisecond of its clock.
+A turn that advances a query has an effect: on a small budget, a scan needs many turns before it can respond."""
 
 
 @dataclass(slots=True)
@@ -99,7 +100,7 @@ class ActorContract(Checker):
     def __init__(self, world: "World") -> None:
         super().__init__(world)
         self.arrivals: dict[tuple[int, Role], Arrivals] = {}
-        self.idle: dict[tuple[int, Role], tuple[int, int]] = {}  # (clock time, idle turns at that time)
+        self.idle: dict[tuple[int, Role], tuple[tuple[int, int], int]] = {}  # (clock time, query work), idle turns
 
     def forget(self, node: "ShellNode") -> None:
         """Forget a dead process and its messages."""
@@ -180,13 +181,21 @@ class ActorContract(Checker):
 
     def _count_idle(self, node: "ShellNode", turn: Turn) -> None:
         key, now = (node.uid, turn.role), node.now_ms
-        since, turns = self.idle.get(key, (now, 0))
-        self.idle[key] = (now, turns + 1 if since == now else 0)
+        progress = now, _count_query_work(node, turn.role)
+        since, turns = self.idle.get(key, (progress, 0))
+        self.idle[key] = (progress, turns + 1 if since == progress else 0)
         if turns > MAX_IDLE_TURNS:
             raise self._violation(node, turn, f"spins at {now} ms of its clock")
 
     def _violation(self, node: "ShellNode", turn: Turn, detail: str) -> Exception:
         return self.fail(f"the {turn.role.name.lower()} of node {node.number} {detail}")
+
+
+def _count_query_work(node: "ShellNode", role: Role) -> int:
+    """Return the work that a role has done on its unfinished queries."""
+    if role is not Role.LEARNER:
+        return 0
+    return sum(job.work for jobs in node.shells[role].core._queries._jobs.values() for job in jobs)
 
 
 def _has_stopped(node: "ShellNode", to: Address | DirectAddress | ClientConnection) -> bool:
