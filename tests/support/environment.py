@@ -6,7 +6,7 @@ TEST_VARIABLES = frozenset(
     f"LESSOR_{name}"
     for name in (
         "DAMAGES HISTORIES MUTANTS_EVERY SEED SHELLS_SECONDS SHELLS_SEED SLOW_SEEDS SWARM_SECONDS SWARM_SEED TEST_PART "
-        "TEST_PARTS TEST_NEEDS_POSTGRESQL"
+        "TEST_NEEDS_POSTGRESQL"
     ).split()
 )
 """The variables that configure the tests themselves."""

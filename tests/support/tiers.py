@@ -9,7 +9,7 @@ MAIN_DRIVERS = ("django", "psycopg", "asyncpg")
 
 
 def database_tier(kind, stack="psycopg"):
-    """Return the marks of a case on this database. CI samples the deep tests, so the common setups must not be deep."""
+    """Return the marks of a case on this database. Deep tests run only at night, so the common setups are slow."""
     if kind == "sqlite":
         return []
     is_common = kind == "postgresql" and stack.rpartition("+")[2] in MAIN_DRIVERS
