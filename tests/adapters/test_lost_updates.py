@@ -13,6 +13,7 @@ from lessor.testing import Cluster
 from ..support import databases
 from ..support.processes import process_state
 from ..support.project import ROOT
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 from .stacks import open_stack
 
@@ -76,7 +77,7 @@ def count_lost_increments(request, folder, mode, kind, stack, isolation, names=S
         ("postgresql", "django", "", SAME),
         ("postgresql", "session+psycopg", "", SAME),
         ("postgresql", "session+asyncpg", "", SAME),
-        ("postgresql", "session+psycopg2", "SERIALIZABLE", SAME),
+        pytest.param("postgresql", "session+psycopg2", "SERIALIZABLE", SAME, marks=pytest.mark.deep),
         pytest.param("mariadb", "session+pymysql", "", SAME, marks=pytest.mark.deep),
         pytest.param("sqlite", "django", "", SAME, marks=pytest.mark.deep),
         ("postgresql", "django", "", RELATED),
@@ -89,6 +90,8 @@ def test_no_acknowledged_increment_is_lost(request, tmp_path, kind, stack, isola
 
 
 @pytest.mark.usefixtures("observer")
-@pytest.mark.parametrize("stack", ["django", "session+psycopg", "session+asyncpg"])
+@pytest.mark.parametrize(
+    "stack", mostly_deep(["django", "session+psycopg", "session+asyncpg"], keep=["session+psycopg"])
+)
 def test_increments_are_lost_without_the_fence(request, tmp_path, stack):
     assert count_lost_increments(request, tmp_path, "unfenced", "postgresql", stack, "") > 0

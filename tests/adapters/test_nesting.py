@@ -15,7 +15,7 @@ from lessor.adapters.sqlalchemy import fence_table, lock_transaction
 from lessor.client.shared import task_leases
 
 from ..support.nodes import running_node
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 
 KINDS = ("lock", "read", "units", "singleton", "transaction", "cached", "reentrant")
@@ -102,7 +102,7 @@ def queue(pool, observer, resource):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("with_writer", mostly_slow([False, True]))
-@pytest.mark.parametrize("outer", mostly_slow(KINDS))
+@pytest.mark.parametrize("outer", mostly_deep(KINDS, keep=["lock", "transaction"]))
 def test_every_pair(api, observer, pool, outer, with_writer):
     call, finish = api
 

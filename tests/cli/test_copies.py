@@ -10,6 +10,7 @@ from lessor.cli import exit_codes
 from lessor.client.ops.status import change_member, query_status
 from lessor.core.wire.requests import ChangeKind, ChangeMember
 
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 from . import test_advice
 from .test_init import free_endpoints
@@ -46,7 +47,7 @@ def check_addresses(addresses):
         assert {status.leader_endpoint, *[member.endpoint for member in status.members]} <= {"", *addresses.values()}
 
 
-@pytest.mark.parametrize("change", ["update", "add"])
+@pytest.mark.parametrize("change", mostly_deep(["update", "add"]))
 def test_copies_of_all_members_form_a_cluster_of_their_own_and_can_change_its_members(site, run, change):
     take_images(site, 1, 2, 3)
     epoch, spare = site.query(1).epoch, free_endpoints(4)
@@ -95,7 +96,7 @@ def test_copies_of_all_members_form_a_cluster_of_their_own_and_can_change_its_me
         assert not client.describe("drill")
 
 
-@pytest.mark.parametrize("change", ["update", "replace", "add"])
+@pytest.mark.parametrize("change", mostly_deep(["update", "replace", "add"]))
 def test_a_former_address_can_be_used_again_after_a_move(site, run, change):
     moved = free_endpoints(3)
 

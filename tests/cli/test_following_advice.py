@@ -18,6 +18,7 @@ from lessor.transport.ports import AddressInUse
 
 from ..support.nodes import lock_once, running_node, wait_ports_released
 from ..support.sockets import free_endpoints
+from ..support.tiers import mostly_deep
 
 pytestmark = pytest.mark.slow
 
@@ -33,7 +34,7 @@ def refusal(config):
     return str(caught.value)
 
 
-@pytest.mark.parametrize("mishap", ["restored", "corrupt", "missing"])
+@pytest.mark.parametrize("mishap", mostly_deep(["restored", "corrupt", "missing"]))
 def test_one_broken_member_is_replaced(run, mishap):
     endpoints = free_endpoints(3)
     configs = {node: NodeConfig(node, endpoints, Path(str(node)), joins=True) for node in endpoints}

@@ -19,7 +19,7 @@ from lessor.cli.commands.lock import processes, supervisor, witness
 from lessor.cli.commands.lock.signals import ReceivedSignal
 
 from ..support.platforms import require_linux
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until
 
@@ -76,7 +76,7 @@ def run_job(service: str, grace: str, action: str = "exit 3", *step_arguments: s
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("number", mostly_slow(SIGNALS), ids=lambda number: number.name)
+@pytest.mark.parametrize("number", mostly_deep(SIGNALS, keep=2), ids=lambda number: number.name)
 @pytest.mark.parametrize("target", mostly_slow(["group", "lessor", "command"]))
 def test_a_cleanup_gets_no_second_signal_and_keeps_the_lock(
     target: str, number: signal.Signals, service: str, client: lessor.Client

@@ -16,6 +16,7 @@ from lessor.core.endpoints import parse
 
 from ..support.nodes import lock_once, wait_ports_released
 from ..support.sockets import free_endpoints
+from ..support.tiers import mostly_deep
 from .commands import run_process, serving
 
 pytestmark = pytest.mark.slow
@@ -88,7 +89,7 @@ def test_without_a_secret_it_refuses_to_start_and_creates_no_cluster(node, bind)
     assert not list(node.data.glob("*.db"))
 
 
-@pytest.mark.parametrize("lost", [None, "", " "], ids=["unset", "empty", "blank"])
+@pytest.mark.parametrize("lost", mostly_deep([None, "", " "]), ids=["unset", "empty", "blank"])
 def test_a_node_that_has_lost_its_secret_does_not_serve_its_data(node, lost, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setenv("LESSOR_SECRET", SECRET)
@@ -126,7 +127,9 @@ def test_an_empty_node_waits_for_init_and_one_with_data_does_not(node):
 
 
 @pytest.mark.usefixtures("_secret")
-@pytest.mark.parametrize(("bind", "switches"), [("*", {"join": False}), ("127.0.0.1", {}), ("localhost", {})])
+@pytest.mark.parametrize(
+    ("bind", "switches"), mostly_deep([("*", {"join": False}), ("127.0.0.1", {}), ("localhost", {})])
+)
 def test_data_that_was_created_without_init_needs_none(node, bind, switches):
     with node.running(bind, **switches):
         token = lock_once(node.endpoint)

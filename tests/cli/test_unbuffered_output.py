@@ -13,6 +13,7 @@ import pytest
 import lessor
 from lessor.cli import exit_codes, process
 
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 
 UNBUFFERED = {"PYTHONUNBUFFERED": "1", "PYTHONDONTWRITEBYTECODE": "1"}
@@ -38,7 +39,10 @@ def assert_short_write_fails(path: Path, *arguments: str, unbuffered: str = "1")
 
 
 @pytest.mark.parametrize(
-    "command", ["--help", "--version", "--version lock", "lock --help", "manual", "completion bash"]
+    "command",
+    mostly_deep(
+        ["--help", "--version", "--version lock", "lock --help", "manual", "completion bash"], keep=["--help", "manual"]
+    ),
 )
 @pytest.mark.parametrize("unbuffered", ["1", ""])
 @pytest.mark.slow

@@ -8,6 +8,7 @@ import pytest
 from ..docs.manual import PAGES, example
 from ..frameworks.recipe import COOKBOOK
 from ..support.children import read_program
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 from .harness import MINUTE_S, POLL_S, REQUEST_WAIT_S, Recipe, Site, go_through_failures, running
 from .promises import (
@@ -93,7 +94,7 @@ def test_the_table_has_every_recipe() -> None:
     assert [recipe.heading for recipe in RECIPES.values() if recipe.heading not in PAGES[recipe.page].headings] == []
 
 
-@pytest.mark.parametrize("area", AREAS)
+@pytest.mark.parametrize("area", mostly_deep(AREAS, keep=["requests"]))
 @pytest.mark.slow
 def test_recipes_keep_their_promises(area: str, tmp_path: Path) -> None:
     go_through_failures(AREAS[area], tmp_path)

@@ -35,6 +35,8 @@ ALWAYS_RUN = [
     Row("asyncio", "lock", "one object", "cancel_waits"),
     Row("blocking", "units by acquire", "one object", "complete"),
 ]
+MAIN_KINDS = ("lock", "read_lock", "semaphore", "cached_lock", "once", "rate_limit")
+"""`make slow` runs the usual rows of these kinds, and `make deep` all other rows."""
 
 
 class Steps:
@@ -99,6 +101,8 @@ def find_excess(endpoints, row):
 def choose_tier(row):
     if row in ALWAYS_RUN:
         return []
+    if row.kind not in MAIN_KINDS:
+        return [pytest.mark.deep]
     is_usual = row.sharing == ("one object" if KINDS[row.kind].is_reusable else "one name")
     return [
         pytest.mark.slow

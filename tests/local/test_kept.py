@@ -15,7 +15,7 @@ from lessor.platforms.file_locks import HAS_RANGE_LOCKS
 from lessor.transport.local import kept_leases
 
 from ..support.holders import kill, spawning
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 
 pytestmark = pytest.mark.skipif(not HAS_RANGE_LOCKS, reason="the kernel cannot prove a life here")
@@ -80,7 +80,9 @@ def in_asyncio(block, body):
     return f"async def main():\n  async with {connect} as client, {block}:\n    {body}\nasyncio.run(main())"
 
 
-@pytest.mark.parametrize(("call", "api"), mostly_slow([(call, api) for call in BLOCKS for api in ("sync", "aio")]))
+@pytest.mark.parametrize(
+    ("call", "api"), mostly_deep(mostly_slow([(call, api) for call in BLOCKS for api in ("sync", "aio")]), keep=4)
+)
 def test_a_holder_that_keeps_the_gil_keeps_its_lease_and_ends_well(spawn, client, call, api):
     holder = spawn(f"with {BLOCKS[call]}: hog()" if api == "sync" else in_asyncio(BLOCKS[call], "hog()"))
     outlast_ttl(client)

@@ -51,9 +51,8 @@ except lessor.LeaseLost:
 """
 
 
-@pytest.mark.parametrize(
-    "kills_node", [pytest.param(False, marks=pytest.mark.slow), pytest.param(True, marks=pytest.mark.deep)]
-)
+@pytest.mark.deep
+@pytest.mark.parametrize("kills_node", [False, True])
 def test_no_two_holders_overlap_unless_one_is_told(directory, endpoint, tmp_path, kills_node):
     rng, holders = Random(), []
     plan = [(name, fault) for name in NAMES for fault in FAULTS]

@@ -16,7 +16,7 @@ from ..support.waiting import until
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="the script needs Linux")]
 
 SCRIPT = (ROOT / ".ci" / "run").read_text(encoding="utf-8")
-DEFAULT = "check docs cost test slow model worlds browser chaos".split()
+DEFAULT = "check docs cost model worlds test slow browser chaos".split()
 
 DISPATCH = "if [[ ${1:-} == --stage ]]; then\n"
 STUBS = r"""

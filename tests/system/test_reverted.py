@@ -14,6 +14,7 @@ from lessor.transport.ports import ReservedPorts
 
 from ..cli.commands import run_main, serving
 from ..support.nodes import lock_once, wait_ports_released
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -56,11 +57,13 @@ def succeed(capfd, *arguments):
 
 @pytest.mark.parametrize(
     ("size", "tokens_above", "first_tokens"),
-    [
-        pytest.param(1, 0, FROM_THE_CLOCK, id="a server, from the clock"),
-        pytest.param(3, 0, FROM_THE_CLOCK, id="a cluster, from the clock"),
-        pytest.param(1, AHEAD_OF_THE_CLOCK, range(AHEAD_OF_THE_CLOCK, 2**63), id="a server, ahead of the clock"),
-    ],
+    mostly_deep(
+        [
+            pytest.param(1, 0, FROM_THE_CLOCK, id="a server, from the clock"),
+            pytest.param(3, 0, FROM_THE_CLOCK, id="a cluster, from the clock"),
+            pytest.param(1, AHEAD_OF_THE_CLOCK, range(AHEAD_OF_THE_CLOCK, 2**63), id="a server, ahead of the clock"),
+        ]
+    ),
 )
 def test_a_backup_and_a_restore_cure_a_revert(size, tokens_above, first_tokens, tmp_path, monkeypatch, capfd, request):
     monkeypatch.chdir(tmp_path)

@@ -21,6 +21,7 @@ from lessor.storage.directory import DataDirectory, Identity
 from lessor.testing.local_cluster import LocalCluster
 
 from ..support.project import ROOT
+from ..support.tiers import mostly_deep
 from ..support.upgrades import wait_for_upgrade
 
 pytestmark = pytest.mark.slow
@@ -87,7 +88,7 @@ def open_directory(cluster, node):
     return DataDirectory(cluster.data_dir(node), Identity(cluster.name, node, tuple(cluster.nodes)))
 
 
-@pytest.mark.parametrize("version", LOGS)
+@pytest.mark.parametrize("version", mostly_deep(LOGS, keep=[1, 9]))
 def test_the_nodes_agree_and_keep_every_lease_and_token(version):
     with LocalCluster(3) as cluster:
         with open_directory(cluster, 1) as one, open_directory(cluster, 2) as two, open_directory(cluster, 3) as three:

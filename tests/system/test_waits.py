@@ -21,7 +21,7 @@ from lessor.testing import Cluster
 from lessor.transport.security.keys import make_key, read_service_keys
 
 from ..support.children import read_program
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep
 from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 
@@ -222,7 +222,7 @@ DISTURBANCES = (
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("disturbance", mostly_slow(DISTURBANCES))
+@pytest.mark.parametrize("disturbance", mostly_deep(DISTURBANCES, keep=[killed_waiter, killed_holder, failover]))
 def test_every_kind_of_wait(disturbance):
     nodes, secure = 3 if disturbance is failover else 1, disturbance in (restricted_key, no_ttl)
     with Cluster(nodes, processes=disturbance in (failover, restart), secure=secure) as cluster, ExitStack() as stack:

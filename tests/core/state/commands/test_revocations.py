@@ -14,7 +14,7 @@ from lessor.core.wire.results import ClaimStatus
 
 from ....support.backlogs import BUDGET, COUNT, drain, has_backlog, set_budget
 from ....support.leases import replay_log
-from ....support.tiers import mostly_slow
+from ....support.tiers import mostly_deep
 from ...support.access import KEY, OTHER_KEY, Service, claim, is_refused
 
 HOLD = Grant(Right.HOLD, "n", ("a", "b"))
@@ -97,7 +97,7 @@ def test_many_waiters_end_over_several_entries(monkeypatch: pytest.MonkeyPatch, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", mostly_slow(range(20)))
+@pytest.mark.parametrize("seed", mostly_deep(range(20), keep=5))
 def test_no_claim_is_granted_without_its_right(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:  # P1
     """Rights come and go in the middle of sweeps, and a node that restarts before each entry must agree."""
     rng, service = Random(seed), Service()
