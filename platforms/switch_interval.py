@@ -24,8 +24,9 @@ from .posix import register_at_fork
 if sys.platform == "linux":
     import resource
 
-SHORT_US: Final = 1_000 if sys.platform == "win32" else 19
-"""Windows rounds a shorter wait down to none, and then spins. The odd value tells ours from the application's."""
+SHORT_US: Final = 1_000 if sys.platform == "win32" else 18
+"""Windows rounds a shorter wait down to none, and then spins. An unusual value tells ours from the application's,
+but must survive `sys.setswitchinterval(sys.getswitchinterval())`, which turns 19 into 18."""
 
 RELAXED_US: Final = 1_997
 """Long enough for the work of one turn."""

@@ -91,7 +91,7 @@ class SpreadRunner(SpreadHost):
             pass
 
     def stop_handler(self, run: Run) -> None:
-        """Cancel first. A handler that had been woken, or had seen `active` turn false, would be in its cleanup."""
+        """Cancel first. A handler that had been woken would be in its cleanup."""
         if not is_current_loop(self._loop):
             self._defer(partial(self.stop_handler, run))
             return

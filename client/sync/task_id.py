@@ -33,7 +33,6 @@ def warn_about_event_loop() -> None:
         logging.getLogger("lessor.client.lock"),
         logging.WARNING,
         "waiting for a lock blocks the event loop of this thread, and never ends if the holder needs that loop. In a "
-        "notebook's cell, no change is needed. In a coroutine, move the whole locked block into a function, and call "
-        "it with `await asyncio.to_thread(function)`; `lessor.aio.lock` suits only code that never blocks the loop, "
-        "since the loop renews its lease",
+        "notebook's cell, no change is needed. In a coroutine, use `async with lessor.aio.lock(...)`, or move the "
+        "whole locked block into a function, and call it with `await asyncio.to_thread(function)`",
     )

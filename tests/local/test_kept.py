@@ -261,6 +261,21 @@ def test_a_block_that_was_told_of_a_loss_keeps_others_out_until_it_ends(spawn, c
 
 
 @pytest.mark.slow
+def test_a_block_that_was_told_of_a_loss_keeps_nobody_out_once_its_loop_has_stopped(spawn, client, directory):
+    work = outwait_node(client, directory).partition("; hog()")[0]
+    holder = spawn(
+        "import threading\n"
+        "async def main():\n  async with lessor.aio.lock('job', ttl=TTL) as lease:\n"
+        f"    {work}\n"
+        "    await lease.lost.wait(); loop.stop(); await loop.create_future()\n"
+        "loop = asyncio.new_event_loop(); task = loop.create_task(main()); loop.run_forever()\n"
+        "print('stopped', flush=True); threading.Event().wait()"
+    )
+    assert client.acquire("job", timeout=60)
+    assert holder.poll() is None
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("api", ["sync", "aio"])
 @pytest.mark.parametrize("first", ["the holder", "its engine"])
 def test_a_block_ends_well_after_the_whole_host_has_paused(spawn, client, directory, api, first):

@@ -149,7 +149,7 @@ class CachedApplication(Application):
         lock, now_ms = self.lock, self.client.now_ms
         lock.lease, lock.granted_ms = record, now_ms
         lock.cache.keep(record, record, now_ms)
-        if lock.cache.is_safe(now_ms):
+        if not lock.cache.protocol.is_nearly_over(record, now_ms):
             self._run_block(turn, record, reused=False)
         else:
             self._leave(turn, failed=True)

@@ -110,10 +110,6 @@ class LeaseCache[L]:
         record.set_in_use(False)  # until its first block starts
         self._run_soon(partial(self._watch, record))
 
-    def is_safe(self, now_ms: int) -> bool:
-        """Return whether a block may start on the lease that was just kept, which may have been granted long ago."""
-        return self._entry is not None and self._is_safe(self._entry, now_ms)
-
     # --- where the protocol runs -------------------------------------------------------------------------------------
 
     def _watch(self, record: LeaseRecord) -> None:

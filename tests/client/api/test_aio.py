@@ -207,6 +207,7 @@ def test_concurrent_requests_travel_in_one_packet(
     monkeypatch.setattr(
         "lessor.client.sansio.requests.RESPONSE_TIMEOUT_MS", 60_000
     )  # a slow machine must not cause retries
+    monkeypatch.setattr("lessor.client.aio.loop_link.LATE_MS", 60_000)  # nor make the loop look blocked
     connected, handle_connect = [], Protocol.handle_connect
 
     def record_connect(protocol: Protocol, *arguments: Any) -> None:

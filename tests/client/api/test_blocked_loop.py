@@ -95,6 +95,7 @@ async def acquire_blocking(_):
 ENDS_WITHOUT_THE_LOOP = {
     "a ticket": hand_over,
     "a blocking lock, which any thread may release": acquire_blocking,
+    "detached": lambda own: own.acquire("x", detached=True),
     "no renewal": lambda own: own.acquire("x", ttl=600, auto_renew=False),
     "max_hold": lambda own: own.acquire("x", max_hold=600),
     "progress_timeout": lambda own: own.acquire("x", progress_timeout=600),

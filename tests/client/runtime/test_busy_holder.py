@@ -12,7 +12,7 @@ from ...support.children import ALLOW_FORK, read_program
 from ...support.timeouts import escalating_timeouts
 
 PRELUDE = """
-import os, sys, time
+import os, sys, threading, time
 import lessor
 from lessor.platforms.switch_interval import SHORT_US
 
@@ -58,6 +58,28 @@ with client, client.lock("x") as lease:
     lease.renew()
     assert interval_us() == 2000
 assert interval_us() == 2000
+""",
+    "the application may save and restore it meanwhile": """
+with client, client.lock("x"):
+    sys.setswitchinterval(sys.getswitchinterval())
+wait_for(5000)
+""",
+    "a lock that begins while it is being restored keeps it short": """
+from lessor.platforms import switch_interval
+restore, is_restoring, has_submitted = switch_interval.restore, threading.Event(), threading.Event()
+
+def restore_late(user):
+    is_restoring.set()
+    has_submitted.wait()
+    restore(user)
+
+switch_interval.restore = restore_late
+client.describe("x")
+is_restoring.wait()
+client._connection.run_soon(lambda: None)
+has_submitted.set()
+with client, client.lock("x"):
+    assert interval_us() == SHORT_US
 """,
     "a forked child gets it back": """
 with client, client.lock("x"):

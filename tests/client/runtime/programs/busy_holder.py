@@ -12,13 +12,14 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import lessor.aio
+from lessor.client.shared.engine.thread import IDLE_MS
 
 case, url, ttl = sys.argv[1], sys.argv[2], float(sys.argv[3])
 sys.setswitchinterval(3600)
 
 
-def compute():
-    end = time.monotonic() + 1.5 * ttl
+def compute(seconds=1.5 * ttl):
+    end = time.monotonic() + seconds
     while time.monotonic() < end:
         pass
 
@@ -56,9 +57,9 @@ def wait_in_queue():
     with lessor.connect(url, session_timeout=ttl) as client:
         ThreadPoolExecutor(1).submit(client.acquire, "taken")  # it fails once the client is closed
         while not client.waiting():
-            time.sleep(0.01)
+            pass
         before = [view.claim for view in client.describe("taken")]
-        time.sleep(1.5)  # longer than the interval stays short after a request
+        compute(2 * IDLE_MS / 1000)  # for so long, the last request could keep the interval short
         compute()
         return [view.claim for view in client.describe("taken")] == before
 
