@@ -32,10 +32,12 @@ def lock(service: str, name: str = "x") -> tuple[str, ...]:
 
 
 @contextmanager
-def start(*arguments: str, count: int = 4) -> "Iterator[tuple[subprocess.Popen[str], list[int]]]":
+def start(
+    *arguments: str, count: int = 4, options: tuple[str, ...] = ()
+) -> "Iterator[tuple[subprocess.Popen[str], list[int]]]":
     """Yield `lessor` and the PIDs that its command prints. Kill whichever of them the test has left running."""
     start_times: dict[int, str | None] = {}
-    with lessor_process(*arguments, stdin=subprocess.PIPE, start_new_session=True) as process:
+    with lessor_process(*arguments, options=options, stdin=subprocess.PIPE, start_new_session=True) as process:
         try:
             pids = [int(process.stdout.readline()) for _ in range(count)]
             start_times = {pid: read_start_time(pid) for pid in pids}
@@ -67,6 +69,26 @@ def test_sigkill_ends_every_descendant_and_keeps_the_lease(service: str, client:
         wait_for_exits(pids)
         assert finish(process).out == ""
     assert client.try_acquire("x") is None
+
+
+REFUSE_IMPORTS_AFTER_A_FORK = """
+import os, runpy, sys
+
+def refuse(event, arguments, parent=os.getpid()):
+    if event == "import" and os.getpid() != parent:
+        raise ImportError(arguments[0])
+
+sys.addaudithook(refuse)
+del sys.argv[1:3]
+runpy.run_module("lessor", run_name="__main__")
+"""
+
+
+def test_the_guard_needs_no_import(service: str) -> None:
+    """An upgrade may have removed the library by then, and another thread may have held a lock of it at the fork."""
+    with start(*lock(service), "sh", "-c", SCRIPT, options=("-c", REFUSE_IMPORTS_AFTER_A_FORK)) as (process, pids):
+        process.kill()
+        wait_for_exits(pids)
 
 
 @pytest.mark.slow
