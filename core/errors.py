@@ -40,6 +40,10 @@ class InvariantBroken(LessorError):
     """A protocol invariant was violated. The node stops rather than continue in an inconsistent state."""
 
 
+NOT_BUGS = (Corrupt, ForeignDatabase, MemoryError)
+"""The errors that have a remedy of their own. They stop a node wherever they occur."""
+
+
 def _rebuild_error(cls: type[LessorError], args: tuple[Any, ...]) -> LessorError:
     """Recreate an error without calling its constructor, whose parameters may differ from `args`."""
     error = cls.__new__(cls)

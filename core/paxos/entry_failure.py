@@ -1,12 +1,9 @@
 """Explains an exception from the state machine. No node ever skips the entry, since the others may have applied it."""
 
-from ..errors import Corrupt, ForeignDatabase, InvariantBroken
+from ..errors import InvariantBroken
 from ..text import printable
 from ..wire.commands import Command
 from ..wire.results import truncate_detail
-
-NOT_BUGS = (Corrupt, ForeignDatabase, MemoryError)
-"""The errors that have a remedy of their own."""
 
 
 class EntryFailed(InvariantBroken):

@@ -29,6 +29,7 @@ def test_a_warning_of_the_core_is_counted_once() -> None:
         state=StateMachine(),
         step=lambda _: Effects(),
         warning="a snapshot is too large",
+        query_failures=[],
         copy_progress=NOT_COPYING,
         wake_at_ms=None,
         deferrable=(),

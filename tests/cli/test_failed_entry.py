@@ -12,7 +12,6 @@ from lessor.cli import exit_codes
 from lessor.cli.commands.serve_exit import choose_exit_code
 from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.state.commands.access import AccessControl
-from lessor.core.state.queries.scheduler import QueryScheduler
 from lessor.core.wire import versions
 
 from ..support.releases import import_release
@@ -107,22 +106,15 @@ def test_a_cluster_that_0_6_0_has_stopped_starts_after_an_upgrade(tmp_path):
     check_cluster(endpoints, tmp_path, token)
 
 
-@pytest.mark.parametrize("is_postponed", [False, True])
-@pytest.mark.slow
-def test_a_restart_gets_past_a_failed_query(is_postponed, tmp_path, monkeypatch):
+def test_a_query_that_raises_stops_no_node(tmp_path, monkeypatch, caplog):
     endpoints = free_endpoints(1)
     monkeypatch.setattr(AccessControl, "page", lambda *_: 1 / 0)
-    if is_postponed:
-        submit = QueryScheduler.submit
-
-        def postpone(self, *arguments):
-            self._resume_at_ms = self._now_ms + 1
-            return submit(self, *arguments)
-
-        monkeypatch.setattr(QueryScheduler, "submit", postpone)
-    token, error = stop_cluster(endpoints, tmp_path, lambda client: client.keys())
-    assert re.match(r"the ListKeys command in slot \d+ raised ZeroDivisionError.*Restart the node", str(error))
     with ExitStack() as stack:
-        start_nodes(stack, endpoints, tmp_path)
-        with connect(endpoints) as client:
-            assert client.acquire("other", timeout=60).token > token
+        (node,) = start_nodes(stack, endpoints, tmp_path)
+        with lessor.connect(list(endpoints.values()), request_timeout=60) as client:
+            with pytest.raises(lessor.LessorError, match="the ListKeys query failed") as caught:
+                client.keys()
+            assert type(caught.value) is lessor.LessorError, "it is neither an outage nor a reason to retry"
+            assert client.acquire("other", timeout=60).held
+        until(lambda: "ZeroDivisionError" in caplog.text, "the node logs the traceback")
+        assert node.failure is None

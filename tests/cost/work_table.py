@@ -46,8 +46,10 @@ def admit(state, commands):
 
 
 def count_calls(state, entry):
+    failures = []
     with cProfile.Profile(subcalls=False) as profile:
-        state.apply(state.applied_upto + 1, entry, scheduler=QueryScheduler())
+        state.apply(state.applied_upto + 1, entry, scheduler=QueryScheduler(failures))
+    assert not failures
     return sum(function.callcount for function in profile.getstats())
 
 

@@ -21,6 +21,8 @@ class WatchedLearner(Learner):
         before = queries._spent
         effects = super().step(message)
         self.work += queries._spent if type(message) is Tick else queries._spent - before  # a tick starts a new count
+        for _, error in self.query_failures:  # a node survives it, but it is still a bug
+            raise error
         return effects
 
     def _apply(self, vote: Vote, effects: Effects) -> None:

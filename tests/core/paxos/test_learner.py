@@ -14,7 +14,6 @@ from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.persistence.saving import clear_changes, take_changes
-from lessor.core.state.queries.scheduler import QueryScheduler
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
@@ -478,17 +477,16 @@ def test_the_gateway_learns_the_term_and_the_state_version() -> None:
 
 
 @pytest.mark.parametrize("error", [Corrupt("a damaged row"), MemoryError(), KeyError("a bug")], ids=repr)
-@pytest.mark.parametrize("in_query", [False, True])
 def test_only_an_error_without_a_remedy_of_its_own_is_reported_as_a_bug(
-    error: Exception, monkeypatch: pytest.MonkeyPatch, *, in_query: bool
+    error: Exception, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(*_: object, **__: object) -> None:
         raise error
 
     learner = Learner(ME, MEMBERS, StateMachine())
-    monkeypatch.setattr(*((QueryScheduler, "tick") if in_query else (StateMachine, "apply")), fail)
+    monkeypatch.setattr(StateMachine, "apply", fail)
     with pytest.raises(EntryFailed if isinstance(error, KeyError) else type(error)) as caught:
-        learner.step(Tick(0) if in_query else Chosen(vote(1)))
+        learner.step(Chosen(vote(1)))
     assert error in (caught.value, caught.value.__cause__)
 
 

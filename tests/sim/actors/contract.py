@@ -124,6 +124,8 @@ class ActorContract(Checker):
         """Check a message given to a core."""
         turn.writes += effects.writes
         turn.sends += effects.sends
+        if turn.role is Role.LEARNER and (failures := node.learner.query_failures):
+            raise self._violation(node, turn, f"has queries that raise: {failures}")
         if turn.ticks:
             raise self._violation(node, turn, f"steps {message} after the tick, so that a time stamp is too old")
         if type(message) is Tick:

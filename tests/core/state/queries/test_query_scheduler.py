@@ -7,7 +7,12 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.effects import ClientConnection
+from lessor.core.errors import Corrupt
+from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.paxos.learner import Learner
+from lessor.core.state.commands.access import AccessControl
+from lessor.core.state.machine import StateMachine
+from lessor.core.state.queries.evaluation import Queries
 from lessor.core.state.queries.scheduler import SHED, QueryScheduler, Slices
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Right
@@ -18,9 +23,11 @@ from lessor.core.wire.inspection import ReadActivity, ReadTimeline, Scope, Searc
 from lessor.core.wire.messages import Applied, Chosen, Leadership, Tick, Vote
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Resource
-from lessor.core.wire.results import ClaimPage, Done, Renewed
+from lessor.core.wire.results import QUERY_FAILED, ClaimPage, Done, Renewed
+from lessor.core.wire.traits import QUERIES
 
 from ....support.leases import StateDriver
+from ....support.operations import ALL_OPERATIONS, DESCRIBE, OPEN
 from ...support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, request
 
 EVERYTHING = Scope("", (), 10**9)
@@ -172,7 +179,7 @@ def slices_of(*work: int) -> Slices:
 
 
 def test_queries_pause_for_as_long_as_they_have_run() -> None:
-    scheduler = QueryScheduler()
+    scheduler = QueryScheduler([])
     assert scheduler.submit(query(1), slices_of(20 * limits.QUERY_WORK_PER_MS)) is not None
     assert scheduler.submit(query(2), slices_of(1)) is None
     assert scheduler.tick(1_000) == []
@@ -183,7 +190,7 @@ def test_queries_pause_for_as_long_as_they_have_run() -> None:
 
 
 def test_a_query_that_has_waited_too_long_is_shed_unless_it_has_started(gateway: GatewayHarness) -> None:
-    scheduler = QueryScheduler()
+    scheduler = QueryScheduler([])
     for tag in (1, 2):
         assert scheduler.submit(query(tag), slices_of(limits.QUERY_WORK_PER_TURN, 1)) is None
     scheduler.tick(50_000)
@@ -193,7 +200,7 @@ def test_a_query_that_has_waited_too_long_is_shed_unless_it_has_started(gateway:
 
 
 def test_only_a_few_queries_are_in_progress_at_once() -> None:
-    scheduler, running, most = QueryScheduler(), set(), 0
+    scheduler, running, most = QueryScheduler([]), set(), 0
 
     def slices(tag: int) -> Slices:
         running.add(tag)
@@ -247,3 +254,41 @@ def test_a_key_pays_for_the_work_of_its_scans_but_can_still_renew(gateway: Gatew
     gateway.now_ms += 200
     gateway.step()
     assert gateway.send_requests(request(4, operation=SCAN), connection=guest) == []
+
+
+# --- queries that raise -----------------------------------------------------------------------------------------------
+
+
+def break_queries(monkeypatch: pytest.MonkeyPatch, error: Exception) -> Leader:
+    def fail(*_: Any) -> None:
+        raise error
+
+    leader = Leader(StateDriver(version=versions.LATEST))
+    monkeypatch.setattr(Queries, "_evaluate", fail)
+    monkeypatch.setattr(AccessControl, "page", fail)
+    return leader
+
+
+@pytest.mark.parametrize("kind", QUERIES, ids=lambda kind: kind.__name__)
+def test_a_query_that_raises_fails_only_its_caller(kind: type, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The second scan is postponed, because a failure uses up the budget of its turn."""
+    query = next(operation for operation in ALL_OPERATIONS if type(operation) is kind)
+    leader = break_queries(monkeypatch, error := KeyError("a bug"))
+    leader.apply(*[Command(tag, 0, 0, 0, operation) for tag, operation in enumerate([query, query, OPEN])])
+    leader.run_until(3)
+    assert [leader.results[tag].code for tag in (0, 1)] == [QUERY_FAILED] * 2
+    assert leader.results[2].session
+    assert leader.learner.query_failures == [(kind.__name__, error)] * 2
+
+
+@pytest.mark.parametrize("error", [Corrupt("a file"), MemoryError()])
+def test_an_error_with_a_remedy_still_stops_the_node(error: Exception, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(type(error)):
+        break_queries(monkeypatch, error).apply(Command(0, 0, 0, 0, DESCRIBE))
+
+
+def test_a_command_that_raises_still_stops_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    leader = Leader(StateDriver(version=versions.LATEST))
+    monkeypatch.setattr(StateMachine, "_execute", lambda *_: 1 / 0)
+    with pytest.raises(EntryFailed):
+        leader.apply(Command(0, 0, 0, 0, OPEN))
