@@ -139,9 +139,7 @@ class LeaseCache[L]:
 
     def _is_safe(self, entry: _Entry[L], now_ms: int) -> bool:
         record = entry.record
-        if record.has_ended or record.in_doubt or record.resources is not entry.resources:
-            return False
-        return not self.protocol.is_nearly_over(record, now_ms)
+        return record.resources is entry.resources and not self.protocol.is_nearly_over(record, now_ms)
 
     def _tenure_end_ms(self, entry: _Entry[L]) -> int:
         if entry.record.contended:

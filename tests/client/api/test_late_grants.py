@@ -97,6 +97,23 @@ async def test_a_late_grant_is_renewed_before_its_work_starts(api, monkeypatch, 
     assert [token] == tokens  # so it has kept its place in the queue
 
 
+@pytest.mark.parametrize("entry", mostly_slow(ENTRIES))
+@scenario
+async def test_no_work_starts_on_a_grant_that_its_client_has_released_on_its_way(api, monkeypatch, entry):
+    complete, tokens = waiting.Wait._complete, []
+
+    def release_first(wait, result):
+        if not tokens:
+            tokens.append(result.token)
+            wait._protocol.release(result)
+        complete(wait, result)
+
+    monkeypatch.setattr(waiting.Wait, "_complete", release_first)
+    token, remaining = await ENTRIES[entry](api)
+    assert remaining > TTL / 3
+    assert token > tokens[0]
+
+
 @pytest.mark.parametrize("kind", mostly_slow(["lock", "cached_lock"]))
 @scenario
 async def test_a_late_grant_without_a_ttl_extends_its_session(api, monkeypatch, kind):
