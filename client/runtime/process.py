@@ -13,9 +13,10 @@ will release.
 """
 
 import os
+import sys
 import weakref
 from collections.abc import Callable
-from typing import Any
+from typing import Any, ClassVar
 
 from ...platforms import native
 from ...platforms.posix import register_at_fork
@@ -58,18 +59,30 @@ def check_fork() -> None:
             _resetting_pid = 0
 
 
-def finalize(owner: object, cleanup: Callable[[], object]) -> "weakref.finalize[..., Any]":
-    """Call `cleanup` when `owner` is garbage collected in this process, but not in a forked child or at exit."""
-    finalizer = weakref.finalize(owner, _cleanup_if_owner, os.getpid(), cleanup)
-    finalizer.atexit = False
-    return finalizer
+class Finalizer:
+    """Calls `cleanup` when `owner` is garbage collected in this process, but not in a forked child or at exit.
 
+    The exit handler of `weakref.finalize` fails if another thread adds or ends one meanwhile, as a closing client does.
+    The application's own finalizers would then be skipped.
+    """
 
-def _cleanup_if_owner(pid: int, cleanup: Callable[[], object]) -> None:
-    if os.getpid() == pid:
-        cleanup()
-    else:
-        retain_for_parent(cleanup)
+    _live: ClassVar[dict["Finalizer", tuple[object, Callable[[], object]]]] = {}
+    _is_finalizing = sys.is_finalizing  # this module's globals may be gone by then
+
+    def __init__(self, owner: object, cleanup: Callable[[], object]) -> None:
+        self._pid = os.getpid()
+        self._live[self] = weakref.ref(owner, self), cleanup
+
+    def __call__(self, _: object = None) -> None:
+        if (entry := self._live.pop(self, None)) is None or self._is_finalizing():
+            return
+        if os.getpid() == self._pid:
+            entry[1]()
+        else:
+            retain_for_parent(entry[1])
+
+    def detach(self) -> None:
+        self._live.pop(self, None)
 
 
 def register_fork_reset[W](owner: W, *, reset: Callable[[W], None]) -> None:

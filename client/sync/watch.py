@@ -7,7 +7,7 @@ import weakref
 from collections.abc import Callable
 from functools import cached_property, partial
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
 from ...core.wire.validation import check_operation
 from ...platforms import native
@@ -15,7 +15,7 @@ from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed, LessorError, NotAllowed, ServiceBusy, Unavailable
 from ..runtime.green import WAIT_SLICE_S
-from ..runtime.process import check_fork, finalize, register_fork_hook, register_fork_reset
+from ..runtime.process import Finalizer, check_fork, register_fork_hook, register_fork_reset
 from ..sansio.calls import ResultCallback, ResultOrError
 from ..sansio.cluster import NO_HISTORY
 from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent, WatchState
@@ -54,7 +54,7 @@ class Watch(WatchIO):
         self._make_reader_lock()
         self._interrupt: ResultCallback | None = None  # ends the reader's request
         self._wake_reader: Callable[[], None] | None = None  # ends its wait
-        self._finalizer: weakref.finalize[..., Any] | None = None  # leaves the feed
+        self._finalizer: Finalizer | None = None  # leaves the feed
 
     def __repr__(self) -> str:
         return f"<Watch {self._state} revision={self.revision}{' closed' if self._closed else ''}>"
@@ -159,7 +159,7 @@ class Watch(WatchIO):
         self._check_open()
         feed = self._connection.feed
         if self._finalizer is None:
-            self._finalizer = finalize(self, partial(feed.leave, self._state))
+            self._finalizer = Finalizer(self, partial(feed.leave, self._state))
         feed.join(self._state, self._wake)
         if self._closed:  # by another thread, which may have been too early to leave the feed
             feed.leave(self._state)
