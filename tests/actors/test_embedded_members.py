@@ -231,7 +231,7 @@ def test_store_accepts_a_postgresql_url(members: Members, postgres_host: str) ->
 
 @pytest.mark.slow
 @needs_linux("abstract sockets")
-def test_the_node_leaves_process_settings_alone(
+def test_the_node_changes_no_process_setting_besides_the_switch_interval(
     members: Members, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
     gc.unfreeze()  # otherwise the freeze count would fall whenever a frozen object is freed
@@ -239,7 +239,7 @@ def test_the_node_leaves_process_settings_alone(
 
     def read_settings() -> list[object]:
         handlers = [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)]
-        interpreter = [gc.isenabled(), gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval()]
+        interpreter = [gc.isenabled(), gc.get_threshold(), gc.get_freeze_count()]
         return [handlers, interpreter, resource.getrlimit(resource.RLIMIT_NOFILE), logging.getLogger().handlers[:]]
 
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:

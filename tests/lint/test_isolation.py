@@ -86,7 +86,7 @@ def test_a_client_in_the_event_loop_of_another_thread_has_stopped_by_the_end():
         try:
             with stopping_clients(), running_node() as node:
                 client = asyncio.run_coroutine_threadsafe(connect(node.endpoints), loop).result(60)
-            assert client._connection._engine._stopped.is_set()
+            assert client._connection._engine.is_dead
         finally:
             loop.call_soon_threadsafe(loop.stop)
 

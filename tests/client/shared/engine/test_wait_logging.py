@@ -139,14 +139,14 @@ def test_an_error_says_why_an_endpoint_cannot_be_reached(
 
 
 @pytest.mark.slow
-def test_a_blocked_event_loop_is_not_reported_as_an_outage() -> None:
+def test_a_stalled_engine_is_not_reported_as_an_outage() -> None:
     def stall() -> None:
         overdue_ms = clock.now_ms() + 100 + 2 * STALL_MS
         until(lambda: clock.now_ms() > overdue_ms, "the request is long overdue")
 
     async def block() -> None:
         async with lessor.aio.connect(f"127.0.0.1:{free_port()}", request_timeout=0.1) as client:
-            asyncio.get_running_loop().call_soon(stall)
+            asyncio.get_running_loop().call_soon(lambda: client._connection._link.submit(stall))  # in the ping's batch
             with pytest.raises(lessor.Unavailable, match="this process stalled"):
                 await client.ping()
 
