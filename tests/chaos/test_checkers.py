@@ -512,3 +512,10 @@ def test_a_waiter_may_be_overtaken_only_while_its_client_is_silent(gap, token, i
     history = [got("c", 3, 0.0, probe), got("c", token, gap, probe), not_granted("c", REFUSED), got("b", 5, 0.0)]
     history += [feed_event(1, "queued", 0, 2, holder="c"), feed_event(2, "granted", 5, holder="b")]
     assert (not feed.check_fairness(history).violations) == is_fair
+
+
+@pytest.mark.parametrize(("first_probe_at", "token", "is_fair"), [(0.6, 9, True), (0.2, 9, False), (0.6, 4, False)])
+def test_a_client_can_be_unresponsive_before_its_first_probe(first_probe_at, token, is_fair):
+    history = [got("c", token, first_probe_at, ClaimedResource(("run-probe", "c"))), not_granted("c", REFUSED)]
+    history += [got("b", 5, 0.0), feed_event(1, "queued", 0, 2, holder="c"), feed_event(2, "granted", 5, holder="b")]
+    assert (not feed.check_fairness(history).violations) == is_fair

@@ -65,6 +65,9 @@ class _Absences:
             client: [(a.token, b.token) for a, b in pairwise(own) if b.returned - a.called >= grace_s]
             for client, own in probes.items()
         }
+        for acquire in select(history, Acquire):  # a client can be paused before its first probe has ended
+            if (own := probes.get(acquire.client)) and own[0].returned - acquire.called >= grace_s:
+                self._token_ranges[acquire.client].append((0, own[0].token))
 
     def may_include(self, client: str, token: int) -> bool:
         """Return whether the client may have been absent when `token` was granted."""
