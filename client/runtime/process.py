@@ -67,7 +67,7 @@ class Finalizer:
     """
 
     _live: ClassVar[dict["Finalizer", tuple[object, Callable[[], object]]]] = {}
-    _is_finalizing = sys.is_finalizing  # this module's globals may be gone by then
+    _is_finalizing = staticmethod(sys.is_finalizing)  # this module's globals may be gone by then
 
     def __init__(self, owner: object, cleanup: Callable[[], object]) -> None:
         self._pid = os.getpid()
