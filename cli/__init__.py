@@ -1,7 +1,8 @@
 """The `lessor` command: the code that all commands share. The commands themselves are in `commands/`.
 
 A command imports only what it needs, because cron jobs and health checks start it all the time, and `make cost` counts
-those imports. The base install lacks the server's packages, so import those inside the function that uses them.
+those imports. The base install lacks the server's packages, so import those with `lazy`, and call
+`require_server` from `errors.py` before their first use.
 
 The path of one command
 -----------------------

@@ -38,7 +38,7 @@ class CommandNode:
     """The metavars of the positional arguments."""
     subcommands: tuple["CommandNode", ...]
 
-    def walk(self) -> Iterator["CommandNode"]:
+    def walk(self) -> Iterator[CommandNode]:
         """Yield this command and all its descendants, depth first."""
         yield self
         for command in self.subcommands:

@@ -3,12 +3,10 @@
 import os
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy import asyncio
 
 from .modules import get_loaded
-
-if TYPE_CHECKING:
-    from asyncio import Task
 
 if sys.platform != "win32":
     import posix
@@ -24,9 +22,9 @@ def running_loop_id() -> int | None:
     return None if loop is None else id(loop)
 
 
-def running_task() -> "Task[Any] | None":
+def running_task() -> asyncio.Task[Any] | None:
     """Return the asyncio task that is running in this thread, if any."""
-    return None if running_loop_id() is None else sys.modules["asyncio"].current_task()
+    return None if running_loop_id() is None else asyncio.current_task()
 
 
 def make_absolute(path: str) -> str:

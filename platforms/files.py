@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
+lazy import shutil
 
 O_BINARY: Final[int] = getattr(os, "O_BINARY", 0)
 O_NOCTTY: Final[int] = getattr(os, "O_NOCTTY", 0)
@@ -56,8 +57,6 @@ def find_state_directory() -> str:
 def measure_free_space(path: Path) -> FreeSpace:
     """Return what this user may still use of the file system that holds `path`."""
     if sys.platform == "win32":
-        import shutil  # noqa: PLC0415 - slow to import, and clients do not need it
-
         return FreeSpace(shutil.disk_usage(path).free, None)
     disk = os.statvfs(path)
     return FreeSpace(disk.f_bavail * disk.f_frsize, disk.f_favail if disk.f_files else None)

@@ -18,6 +18,7 @@ import types
 from collections.abc import Callable
 from importlib import import_module
 from typing import Any, Final, Protocol
+lazy import ctypes
 
 import zmq
 
@@ -36,7 +37,7 @@ def get_original(module: str, name: str) -> Any:
 
 
 allocate_lock: Final[Callable[[], _thread.LockType]] = get_original("_thread", "allocate_lock")
-allocate_rlock: Final[Callable[[], "threading.RLock"]] = get_original("_thread", "RLock")
+allocate_rlock: Final[Callable[[], threading.RLock]] = get_original("_thread", "RLock")
 sleep: Final[Callable[[float], None]] = get_original("time", "sleep")
 open_fd: Final[Callable[..., int]] = get_original("os", "open")
 close: Final[Callable[[int], None]] = get_original("os", "close")
@@ -111,8 +112,6 @@ def can_start_threads() -> bool:
     """
     if isinstance(get_original("_thread", "start_new_thread"), types.BuiltinFunctionType):
         return True
-    import ctypes  # noqa: PLC0415 - slow to import, and rarely needed
-
     # Green threads replace `threading.get_ident`, but not the C function behind it.
     get_ident = ctypes.PYFUNCTYPE(ctypes.c_ulong)(("PyThread_get_thread_ident", ctypes.pythonapi))
     seen: list[int] = []

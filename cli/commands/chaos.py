@@ -63,7 +63,7 @@ VIOLATIONS_PER_RULE_MAX: Final = 10
 PERCENTILES: Final = {"p50": 0.5, "p99": 0.99, "max": 1.0}
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "chaos",
         help="test a cluster under faults",

@@ -48,7 +48,7 @@ Row = tuple[str, str, Setting | None]
 """A (command, option name, setting) tuple. The setting is None if a required option is not set."""
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     group = add_group(
         commands,
         "config",

@@ -54,7 +54,7 @@ lessor doctor --json | jq -r '.findings[] | select(.level == "fault") | .remedy'
 COLOURS: Final = {FAULT: "red", WARNING: "yellow", GOOD: "green"}
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "doctor",
         help="diagnose a cluster and suggest fixes",

@@ -37,7 +37,7 @@ lessor hold nightly-report --json                  print the token and the deadl
 """
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "hold",
         help="hold a lease until Ctrl-C",

@@ -41,7 +41,7 @@ class _InitFailed(LessorError):
     """The cluster could not be initialized."""
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "init",
         help="initialize a new cluster",

@@ -7,6 +7,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
+from ...core.release import __version__
 from .. import exit_codes
 from ..command_tree import CommandNode, build_command_tree
 from ..output import print_error
@@ -27,7 +28,7 @@ LIST_ITEM: Final = re.compile(r"(\S.*?) {2,}(\S.*)")
 """Matches a list item: a term and its description, separated by two or more spaces."""
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "manual",
         help="print or install manual pages; the guides in docs/ are only in the source repository",
@@ -74,8 +75,6 @@ def _write_pages(directory: Path, commands: list[CommandNode]) -> int:
 
 def render_page(command: CommandNode) -> str:
     """Render a command's manual page as roff."""
-    from ... import __version__
-
     parser = command.parser
     title = _title(command)
     usage = " ".join(parser.format_usage().partition("usage: ")[2].split())

@@ -110,7 +110,7 @@ class _MemberError(LessorError):
     """The request was refused, or the change did not reach every member in time."""
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     group = add_group(
         commands, "member", help="list, add, remove, replace or move nodes", summary=SUMMARY, examples=EXAMPLES
     )

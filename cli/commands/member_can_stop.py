@@ -24,7 +24,7 @@ lessor member can-stop 2 --request-timeout 15m
 """
 
 
-def register(group: "Commands[Parser]") -> None:
+def register(group: Commands[Parser]) -> None:
     parser = group.add_parser(
         "can-stop",
         help="wait until a node can be stopped safely",

@@ -60,7 +60,7 @@ DURATION_SETTINGS = {
 CODES = "0 1 2 74 121 128+N"
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "namespaces", help="list namespaces", summary=SUMMARY, notes=NOTES, examples=EXAMPLES, codes=CODES
     )
@@ -86,7 +86,7 @@ def register(commands: "Commands[Parser]") -> None:
     setup_cluster_command(parser, run_drop)
 
 
-def _add_subcommand(group: "Commands[Parser]", name: str, help_: str, summary: str, examples: str) -> Parser:
+def _add_subcommand(group: Commands[Parser], name: str, help_: str, summary: str, examples: str) -> Parser:
     parser = group.add_parser(
         name,
         help=help_,

@@ -18,7 +18,7 @@ lessor ping --endpoints tcp://127.0.0.1:7411
 """
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "ping",
         help="check that a node responds",

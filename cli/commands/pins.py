@@ -39,7 +39,7 @@ CODES = "0 2 74 121 128+N"
 UNPIN_CODES = "0 1 2 74 121 128+N"
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     for name, help_, summary, notes, examples, run in (
         ("pin", "keep leases on a name from expiring", PIN_SUMMARY, PIN_NOTES, PIN_EXAMPLES, run_pin),
         ("unpin", "remove a pin", UNPIN_SUMMARY, "", UNPIN_EXAMPLES, run_unpin),

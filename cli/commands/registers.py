@@ -73,7 +73,7 @@ CODES = "0 1 2 74 121 128+N"
 HEADER = "NAMESPACE NAME VERSION TOKEN".split()
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     group = add_group(commands, "register", "read and write fenced registers", SUMMARY, EXAMPLES)
     parser = group.add_parser(
         "ls", help="list registers", summary=LS_SUMMARY, notes=LS_NOTES, examples=LS_EXAMPLES, codes=CODES
@@ -108,7 +108,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def _add_subcommand(
-    group: "Commands[Parser]", name: str, arguments: str, help_: str, summary: str, notes: str, examples: str
+    group: Commands[Parser], name: str, arguments: str, help_: str, summary: str, notes: str, examples: str
 ) -> Parser:
     usage = f"lessor register {name} {arguments} [options]"
     return group.add_parser(

@@ -69,7 +69,7 @@ CODES = "0 1 2 74 121 128+N"
 DATA_HELP = "free text to store and display with the semaphore"
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "semaphores", help="list semaphores", summary=SUMMARY, notes=NOTES, examples=EXAMPLES, codes=CODES
     )
@@ -105,7 +105,7 @@ def register(commands: "Commands[Parser]") -> None:
     setup_client_command(parser, run_show)
 
 
-def _add_subcommand(group: "Commands[Parser]", name: str, help_: str, summary: str, examples: str) -> Parser:
+def _add_subcommand(group: Commands[Parser], name: str, help_: str, summary: str, examples: str) -> Parser:
     parser = group.add_parser(
         name,
         help=help_,

@@ -1,24 +1,22 @@
 """Keeps packages that a node does not use out of its process."""
 
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
+from importlib import import_module
 
-from ..errors import guard_server_import
+from ..errors import require_server
 
 
-@contextmanager
-def importing_node(command: str) -> Iterator[None]:
-    """Like `guard_server_import`, but hide pandas and NumPy, which sqlite-utils imports if they are installed.
+def prepare_node_imports(command: str) -> None:
+    """Require the server extra, and import sqlite-utils without pandas and NumPy, which it loads if they are installed.
 
     They take longer than the rest of the start, and about 50 MB. A custom store can still import them afterwards.
     """
+    require_server(command)
     hidden = [package for package in ("numpy", "pandas") if package not in sys.modules]
     for package in hidden:
         sys.modules[package] = None  # type: ignore[assignment]
     try:
-        with guard_server_import(command):
-            yield
+        import_module("sqlite_utils")
     finally:
         for package in hidden:
             del sys.modules[package]

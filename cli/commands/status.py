@@ -44,7 +44,7 @@ OBJECT_COUNTS = ("namespaces", "semaphores", "pins", "registers")
 NUMERIC_COLUMNS = "CHOSEN APPLIED CLOCK HELD WAITING SESSIONS".split()
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "status",
         help="show node status and the current leader",

@@ -83,7 +83,7 @@ COLOURS: Final = {
 }
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "watch",
         help="print events as they happen",
@@ -163,7 +163,7 @@ def run(options: argparse.Namespace) -> int:
     raise AssertionError("a watch only ends on interrupt")
 
 
-def _follow(watch: Watch, monitor: "OutageMonitor", path: Path, options: argparse.Namespace) -> None:
+def _follow(watch: Watch, monitor: OutageMonitor, path: Path, options: argparse.Namespace) -> None:
     estimator = EventTimeEstimator(options.endpoints)
     while True:
         event = watch.next(timeout=IDLE_TIMEOUT_S if monitor.available else RETRY_INTERVAL_S)

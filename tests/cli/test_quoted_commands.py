@@ -104,7 +104,7 @@ def test_every_recommended_installation_names_an_extra_or_its_package():
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["optional-dependencies"]
     source = "\n".join(read_sources().values())
     named = re.findall(
-        r"""(?:explain_install\(|guard_import\(|MissingExtra\(.*, |pip install -e .\.\[)["']?(\w+)["'\]]""", source
+        r"""(?:explain_install\(|require_extra\(|MissingExtra\(.*, |pip install -e .\.\[)["']?(\w+)["'\]]""", source
     )
     assert {"server", "web", "postgresql"} <= set(named) <= set(extras)
     assert shlex.split(re.search(r"pip install \S+", explain_install("web"))[0]) == ["pip", "install", ".[web]"]

@@ -8,7 +8,6 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, redirect_stdout
 from dataclasses import asdict
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
@@ -17,10 +16,11 @@ from ....client.ops.backup import fetch_state, find_source
 from ....core.diagnostics.diagnosis import RECOVERY_HINT
 from ....core.errors import BadRequest, LessorError
 from ....core.paxos.copy_progress import format_progress
+from ....core.release import __version__
 from ....core.wire.requests import BackupChunk
 from ... import exit_codes
 from ...connection import connect_client
-from ...errors import MissingExtra, diagnose_outage, guard_server_import
+from ...errors import diagnose_outage, require_extra, require_server
 from ...options import non_empty_str, setup_cluster_command
 from ...output import print_error, print_json
 from ...parser import Commands, Parser
@@ -30,6 +30,9 @@ from ..serve import parse_store_url
 from ..status import warn_of_unresponsive_nodes
 from .archive import BackupHeader
 from .destination import Destination, open_destination
+lazy from ....core.state.snapshots import make_snapshot
+lazy from ....storage.postgresql_url import PostgresqlUrl
+lazy from ....storage.stopped_node import UnusableNode, read_stopped_node, require_data_directory
 
 SUMMARY: Final = "Save the state of a running cluster, or of a stopped node, to a file."
 NOTES: Final = """
@@ -58,7 +61,7 @@ lessor backup last.lessor --from-data /var/lib/lessor
 """
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "backup",
         help="save the state of a cluster to a file",
@@ -135,13 +138,9 @@ def _show_progress(chunks: Iterable[BackupChunk]) -> Iterator[BackupChunk]:
 
 
 def _back_up_stopped_node(options: argparse.Namespace, destination: Destination) -> BackupHeader:
-    with guard_server_import("lessor backup --from-data"):
-        from ....storage.postgresql_url import PostgresqlUrl
-        from ....storage.stopped_node import UnusableNode, read_stopped_node, require_data_directory
-    from ....core.state.snapshots import make_snapshot
-
-    if isinstance(options.store, PostgresqlUrl) and find_spec("psycopg") is None:
-        raise MissingExtra("psycopg is not installed", "postgresql")
+    require_server("lessor backup --from-data")
+    if isinstance(options.store, PostgresqlUrl):
+        require_extra("postgresql", "psycopg")
     data_dir = options.from_data
     try:
         require_data_directory(data_dir)
@@ -167,6 +166,4 @@ def _back_up_stopped_node(options: argparse.Namespace, destination: Destination)
 
 
 def _new_header(cluster: str, identity: int) -> BackupHeader:
-    from .... import __version__
-
     return BackupHeader(cluster, identity, slot=0, bytes=0, made_at=int(time.time()), release=__version__)

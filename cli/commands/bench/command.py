@@ -69,7 +69,7 @@ class BenchResult:
     cpu: dict[str, float] = field(default_factory=dict)
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "bench",
         help="measure throughput and latency",
@@ -243,7 +243,7 @@ def _measure(
     )
 
 
-def _spawn_client(endpoints: list[str], workers: int, seconds: float, number: int) -> "subprocess.Popen[str]":
+def _spawn_client(endpoints: list[str], workers: int, seconds: float, number: int) -> subprocess.Popen[str]:
     arguments = [",".join(endpoints), str(workers), str(seconds), f"lock-{os.getpid()}-{number}", str(os.getpid())]
     return subprocess.Popen(  # noqa: S603 - trusted command
         build_command("lessor.cli.commands.bench.worker", *arguments),
@@ -256,7 +256,7 @@ def _spawn_client(endpoints: list[str], workers: int, seconds: float, number: in
     )
 
 
-def _read_report(client: "subprocess.Popen[str]", timeout: float) -> Any:
+def _read_report(client: subprocess.Popen[str], timeout: float) -> Any:
     """Read a client's JSON report without reaping the process, so that its CPU time is still available."""
     assert client.stdout is not None
     line = client.stdout.readline()

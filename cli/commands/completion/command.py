@@ -38,7 +38,7 @@ lessor completion bash             print the bash script; add --help for install
 """
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     group = add_group(commands, "completion", "print a shell completion script", SUMMARY, EXAMPLES)
     for shell, instructions in INSTALL_NOTES.items():
         parser = group.add_parser(

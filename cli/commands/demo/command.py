@@ -24,6 +24,7 @@ from ...tempdir import TempDir, temporary_directory
 from .contender import NAMESPACE
 from .ledger import ENTER, Audit, LedgerReader, audit_ledger
 from .narrator import Narrator
+lazy from .web import run_web_demo
 
 SUMMARY = "See lessor work in 15 seconds: start three servers and kill the leader while a client holds a lock."
 NOTES = """
@@ -88,7 +89,7 @@ class Summary:
         return self.acquisitions > 0 and self.overlaps == 0 and self.tokens_increasing and self.lease_survived
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "demo",
         help="see it work on this machine",
@@ -153,8 +154,6 @@ def _run_with_dashboard(options: argparse.Namespace) -> int:
         if name in options.on_command_line and getattr(options, name):
             options.parser.error(f"--{name} cannot be used with --web, which runs until you press Ctrl-C")
     require_server("lessor demo")
-    from .web import run_web_demo  # imported here because asyncio is slow to load
-
     narrator = Narrator()
     try:
         run_web_demo(narrator, options.web_port, secure=options.secure)

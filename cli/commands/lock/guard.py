@@ -134,7 +134,7 @@ class _Guard:
                     self._signal_parent(received.si_signo)  # `kill $PPID` means `lessor lock`
             self._kill_descendants()
 
-    def _has_reached_everyone(self, received: "signal.struct_siginfo") -> bool:
+    def _has_reached_everyone(self, received: signal.struct_siginfo) -> bool:
         """Return whether this is a SIGTERM for every process, as from systemd. A second copy could end a cleanup."""
         return (
             received.si_signo == signal.SIGTERM

@@ -6,10 +6,12 @@ import sys
 import time
 from typing import Final
 
+lazy from rich.console import Console
+
 from ....client.shared.engine import progress_log
 from ... import exit_codes
 from ...connection import connect_client
-from ...errors import guard_import
+from ...errors import require_extra
 from ...log import silenced
 from ...options import add_endpoints, positive_duration
 from ...parser import Commands, Parser
@@ -38,7 +40,7 @@ BACKOFF_FACTOR: Final = 5
 that has many leases to scan."""
 
 
-def register(commands: "Commands[Parser]") -> None:
+def register(commands: Commands[Parser]) -> None:
     parser = commands.add_parser(
         "top",
         help="show a live view of holders and waiters",
@@ -63,8 +65,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    with guard_import("top", "rich"):
-        from rich.console import Console
+    require_extra("top", "rich")
     console = Console(highlight=False)
     with silenced(progress_log.log), connect_client(options, description="lessor top") as client:
         poller = ClusterPoller(client, options.endpoints)

@@ -6,6 +6,8 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+lazy import termios
+lazy import tty
 
 KeyWaiter = Callable[[bytes, float], bool]
 """Takes a key and a timeout in seconds, and returns whether the key was pressed in time."""
@@ -23,9 +25,6 @@ def cbreak_mode() -> Iterator[KeyWaiter]:
     if sys.platform == "win32":
         yield _poll_console
         return
-    import termios
-    import tty
-
     saved_settings = termios.tcgetattr(sys.stdin)
     tty.setcbreak(sys.stdin)
     try:

@@ -2,7 +2,12 @@
 
 import datetime as dt
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from rich.columns import Columns
+lazy from rich.console import Group
+lazy from rich.table import Table
+lazy from rich.text import Text
 
 from ....client.ops.status import ClusterStatus, describe_role
 from ....client.ops.work import summarize
@@ -12,10 +17,6 @@ from ...claims import add_notes, format_silence
 from ...names import Path, format_path
 from ...output import format_duration, pluralize, printable
 from .poller import Loss, PollResult
-
-if TYPE_CHECKING:
-    from rich.console import Group
-    from rich.table import Table
 
 WIDE_LAYOUT_COLUMNS: Final = 120
 """Terminals at least this wide show holders and queues side by side."""
@@ -30,11 +31,8 @@ Row = Sequence[tuple[str, str] | str]
 """Each cell is either plain text or a (text, style) pair."""
 
 
-def render_screen(result: PollResult, width: int, height: int | None = None) -> "Group":
+def render_screen(result: PollResult, width: int, height: int | None = None) -> Group:
     """Render the whole screen. If `height` is None, the lists are not truncated."""
-    from rich.columns import Columns
-    from rich.console import Group
-
     limit = _row_limit(result, width, height)
     holders, queues = _render_holders(result, limit), _render_queues(result, limit)
     middle = [Columns([holders, queues], padding=(0, 4))] if width >= WIDE_LAYOUT_COLUMNS else [holders, "", queues]
@@ -52,7 +50,7 @@ def _row_limit(result: PollResult, width: int, height: int | None) -> int | None
     return max(ROWS_MIN, lines // stacked_lists)
 
 
-def _render_summary(result: PollResult) -> "Table":
+def _render_summary(result: PollResult) -> Table:
     """Render the top line: service health, totals and the event rate."""
     parts: list[tuple[str, str] | str] = []
     if result.problem:
@@ -72,7 +70,7 @@ def _render_summary(result: PollResult) -> "Table":
     return _build_table("", [parts])
 
 
-def _render_nodes(cluster: ClusterStatus) -> "Table":
+def _render_nodes(cluster: ClusterStatus) -> Table:
     rows: list[Row] = []
     for node in cluster.nodes:
         status = node.response
@@ -86,7 +84,7 @@ def _render_nodes(cluster: ClusterStatus) -> "Table":
     return _build_table("NODE ENDPOINT ROLE SESSIONS> APPLIED> VERSION", rows)
 
 
-def _render_work(result: PollResult, limit: int | None) -> list["Table | str"]:
+def _render_work(result: PollResult, limit: int | None) -> list[Table | str]:
     reading = result.work
     rows: list[Row] = [
         [
@@ -109,7 +107,7 @@ def _if_known(result: PollResult, text: str) -> str:
     return "unknown" if result.overview is None else text
 
 
-def _render_holders(result: PollResult, limit: int | None) -> "Table":
+def _render_holders(result: PollResult, limit: int | None) -> Table:
     leases = result.overview.oldest[:limit] if result.overview else ()
     rows = [
         [
@@ -126,7 +124,7 @@ def _render_holders(result: PollResult, limit: int | None) -> "Table":
     return _build_table(" ".join(header), rows, placeholder=_if_known(result, "no leases held"))
 
 
-def _render_queues(result: PollResult, limit: int | None) -> "Table":
+def _render_queues(result: PollResult, limit: int | None) -> Table:
     queues = result.overview.queues[:limit] if result.overview else ()
     rows = [
         [_format_name(queue.namespace, queue.path), str(queue.waiting), format_duration(queue.longest)]
@@ -135,7 +133,7 @@ def _render_queues(result: PollResult, limit: int | None) -> "Table":
     return _build_table("LONGEST_QUEUES WAITING> LONGEST>", rows, placeholder=_if_known(result, "no waiters"))
 
 
-def _render_losses(result: PollResult, limit: int | None) -> "Table":
+def _render_losses(result: PollResult, limit: int | None) -> Table:
     rows = [
         [_format_name(loss.namespace, loss.path), printable(loss.holder), _format_time(loss), _format_cause(loss)]
         for loss in result.losses[:limit]
@@ -158,14 +156,11 @@ def _format_cause(loss: Loss) -> str:
     return printable(f"{loss.kind}: {loss.reason}" if loss.reason else loss.kind)
 
 
-def _build_table(header: str, rows: Sequence[Row], placeholder: str = "", *, wraps_last: bool = False) -> "Table":
+def _build_table(header: str, rows: Sequence[Row], placeholder: str = "", *, wraps_last: bool = False) -> Table:
     """Build a table. Cells are never interpreted as markup.
 
     Each word of `header` names a column. An underscore stands for a space, and a trailing `>` right-aligns the column.
     """
-    from rich.table import Table
-    from rich.text import Text
-
     table = Table(box=None, padding=(0, 2, 0, 0), show_header=bool(header), header_style="bold")
     for name in header.split():
         justify = "right" if name.endswith(">") else "left"
