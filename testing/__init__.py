@@ -17,38 +17,10 @@ The fixtures and `share_node` continue above the last token that they issued, ev
 True
 """
 
-from importlib import import_module
-from typing import TYPE_CHECKING, Any
-
-from ..core.extras import explain_install, is_server_extra_missing
-
-if TYPE_CHECKING:
-    from .cluster import Cluster
-    from .launcher import ClusterFailed
-    from .shared_node import share_node
-    from .store_contract import StoreContract, check_store
+# Lazy, because pytest loads this package in every environment where lessor is installed.
+lazy from .cluster import Cluster
+lazy from .launcher import ClusterFailed
+lazy from .shared_node import share_node
+lazy from .store_contract import StoreContract, check_store
 
 __all__ = ["Cluster", "ClusterFailed", "StoreContract", "check_store", "share_node"]
-
-_MODULES = {
-    "Cluster": ".cluster",
-    "ClusterFailed": ".cluster",
-    "StoreContract": ".store_contract",
-    "check_store": ".store_contract",
-    "share_node": ".shared_node",  # the only one that depends on pytest
-}
-
-
-def __getattr__(name: str) -> Any:
-    # Import lazily: pytest loads this package in every environment where lessor is installed.
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    try:
-        module = import_module(_MODULES[name], __name__)
-    except ModuleNotFoundError as error:
-        if not is_server_extra_missing(error):
-            raise
-        raise ImportError(
-            f"lessor.testing requires the server extra ({error}); {explain_install('testing')}"
-        ) from error
-    return getattr(module, name)

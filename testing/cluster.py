@@ -1,13 +1,19 @@
 """A test cluster: production nodes on real sockets and files, with methods that inject faults."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import ExitStack, closing, suppress
 from types import TracebackType
 from typing import Final, Self, Unpack
 
-from ..actors.node import NodeConfig
+from ..core.extras import explain_install, is_server_extra_missing
+
+try:
+    from ..actors.node import NodeConfig
+except ModuleNotFoundError as error:
+    if not is_server_extra_missing(error):
+        raise
+    raise ImportError(f"lessor.testing requires the server extra ({error}); {explain_install('testing')}") from error
+
 from ..client.ops.status import ClusterStatus
 from ..client.shared.client import IMPLICIT_NAMESPACE, Options
 from ..client.shared.lease import BaseLease

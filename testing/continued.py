@@ -4,11 +4,13 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any, Final
 
+from .cluster import Cluster  # first, because it explains a missing server extra
+
+# isort: split
 from ..actors.embedded import Embedded
 from ..actors.node import NodeConfig
 from ..actors.service import Service
 from ..storage.token_floor import TokenFloor, floor_path
-from .cluster import Cluster
 
 _FLOOR_PATH: Final = floor_path("test-token")
 """Resolved once, because tests may change HOME."""

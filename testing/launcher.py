@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Final, Protocol, Self, TypeVar
+from typing import Final, Protocol, Self
 
 from ..client.ops.status import ClusterStatus, query_endpoints
 from ..client.runtime.interpreter import build_environment
@@ -56,13 +56,10 @@ class NodeHandle(Protocol):
         """Resume the node, like SIGCONT."""
 
 
-T = TypeVar("T")
-
-
 class ProcessHandle:
     """A `NodeHandle` for a node in a child process."""
 
-    def __init__(self, endpoint: str, process: "subprocess.Popen[bytes]") -> None:
+    def __init__(self, endpoint: str, process: subprocess.Popen[bytes]) -> None:
         self.endpoint = endpoint
         self.process = process
         self._killed = False
@@ -225,7 +222,7 @@ class Launcher[Handle: NodeHandle]:
 
         self.wait_until(has_caught_up, f"node {node} to catch up", timeout)
 
-    def wait_until(self, condition: Callable[[], T], description: str, timeout: float = WAIT_TIMEOUT_S) -> T:
+    def wait_until[T](self, condition: Callable[[], T], description: str, timeout: float = WAIT_TIMEOUT_S) -> T:
         """Poll `condition` until it returns a true value, and return that value.
 
         Raises:
@@ -274,7 +271,7 @@ def spawn(
     env: Mapping[str, str] | None = None,
     stdin: int = subprocess.PIPE,
     stdout: int | None = None,
-) -> "subprocess.Popen[bytes]":
+) -> subprocess.Popen[bytes]:
     """Start a child process that appends its output to a log file.
 
     The child gets its own process group, so Ctrl-C reaches only the parent, which then cleans up its children.

@@ -198,7 +198,7 @@ class Network:
             return
         raise AddressInUse(f"no free ports on {HOST} after {BIND_ATTEMPTS} attempts")
 
-    def _accept(self, port: "ProxyPort", accepted: socket.socket) -> None:
+    def _accept(self, port: ProxyPort, accepted: socket.socket) -> None:
         connection = ProxyConnection(
             self._selector, port.direction, accepted, self.is_reachable, self._connections.discard
         )
@@ -242,7 +242,7 @@ class ProxyPort:
         direction: Direction,
         port: int,
         role: Role,
-        on_accept: Callable[["ProxyPort", socket.socket], None],
+        on_accept: Callable[[ProxyPort, socket.socket], None],
     ) -> None:
         self.direction = direction
         self.role = role
@@ -339,7 +339,7 @@ class ProxyConnection:
         direction: Direction,
         accepted: socket.socket,
         is_reachable: Callable[[int, int], bool],
-        on_close: Callable[["ProxyConnection"], None],
+        on_close: Callable[[ProxyConnection], None],
     ) -> None:
         self.direction = direction
         self._selector = selector

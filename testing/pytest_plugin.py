@@ -1,4 +1,9 @@
-"""The test kit's pytest fixtures, which pytest discovers through an entry point."""
+"""The test kit's pytest fixtures, which pytest discovers through an entry point.
+
+Every test run loads this module, so it imports inside functions. `lazy` would not help: pytest reads each attribute.
+"""
+
+# ruff: noqa: PLC0415
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -45,8 +50,7 @@ def lessor_node() -> "Iterator[Cluster]":
 
 
 def _start_cluster(*args: Any, **kwargs: Any) -> "Cluster":
-    from . import Cluster  # noqa: F401, PLC0415 - explains a missing server extra
-    from .continued import ContinuedCluster  # noqa: PLC0415 - loaded only by tests that use it
+    from .continued import ContinuedCluster
 
     return ContinuedCluster(*args, **kwargs)
 
@@ -54,9 +58,9 @@ def _start_cluster(*args: Any, **kwargs: Any) -> "Cluster":
 @contextmanager
 def _as_default(cluster: "Cluster") -> Iterator[None]:
     """Make `lessor.lock` and everything else that has no explicit client use the cluster, also in workers."""
-    from ..client.shared.client_ref import drop_outdated_clients  # noqa: PLC0415 - loaded only by tests that use it
-    from ..client.shared.inheritance import pass_settings_to_workers  # noqa: PLC0415 - see above
-    from ..client.shared.settings import use_test_cluster  # noqa: PLC0415 - see above
+    from ..client.shared.client_ref import drop_outdated_clients
+    from ..client.shared.inheritance import pass_settings_to_workers
+    from ..client.shared.settings import use_test_cluster
 
     pass_settings_to_workers()
     try:

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from ..actors.embedded import Embedded
 from ..client.shared.settings import ENDPOINTS_VARIABLE, KEY_VARIABLE
 from ..platforms.fd_limits import raise_fd_limit
 from .continued import ContinuedNode
@@ -42,7 +41,7 @@ def _restore_handler(handler: Any) -> None:
     signal.signal(signal.SIGTERM, handler)
 
 
-def _stop_node(node: Embedded) -> None:
+def _stop_node(node: ContinuedNode) -> None:
     del os.environ[ENDPOINTS_VARIABLE]
     node.stop()
 

@@ -1,7 +1,5 @@
 """Contract tests for implementations of `lessor.store.KeyValueStore`. They need neither pytest nor the server extra."""
 
-from __future__ import annotations
-
 import itertools
 import multiprocessing
 import os

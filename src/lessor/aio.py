@@ -1,8 +1,6 @@
 """The asyncio client. It has the same API as the blocking client in `lessor`, with coroutines."""
 
-import typing as _typing
-
-from . import _explain_missing
+from . import _refuse_attribute
 from .client.aio.client import Client, Lease, Lock, connect
 from .client.aio.default_client import default_client
 from .client.aio.default_lock import lock, try_lock
@@ -39,7 +37,5 @@ __all__ = [
     "try_lock",
 ]
 
-if not _typing.TYPE_CHECKING:  # type checkers would accept any attribute of a module that defines `__getattr__`
-
-    def __getattr__(name: str) -> object:
-        raise _explain_missing(__name__, name)
+# Type checkers would accept any attribute of a module that visibly defines `__getattr__`.
+globals()["__getattr__"] = lambda name: _refuse_attribute(__name__, name)

@@ -14,8 +14,6 @@ If a second process opens the store with a copy of the data directory, the node 
 replaced. To refuse the second process instead, take a lock in the factory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
