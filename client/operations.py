@@ -3,8 +3,6 @@
 This module does no I/O, so the blocking and asyncio clients share it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from typing import Final, Protocol, cast
 

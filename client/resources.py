@@ -1,11 +1,10 @@
 """Resource specifications: read locks, write locks and semaphore units, each identified by a name or path."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Sequence
 from datetime import date
 from typing import Any, Final, TypeGuard
+lazy from uuid import UUID
 
 from ..core.errors import BadRequest
 from ..core.text import format_name
@@ -106,8 +105,6 @@ def _to_segment(segment: object, *, allow_ids: bool) -> str:
         raise BadRequest(f"each path segment must be a string, got {type(segment).__name__}")
     if isinstance(segment, int) and not isinstance(segment, bool):
         return str(normalize(segment))
-    from uuid import UUID  # noqa: PLC0415 - slow to import
-
     if isinstance(segment, UUID) or type(segment) is date:
         return str(segment)
     kinds = "a string, an integer, a UUID or a date"

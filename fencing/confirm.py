@@ -1,7 +1,5 @@
 """Confirms with the service that a token belongs to a current, exclusive lease on a name."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Sequence
 from typing import Protocol

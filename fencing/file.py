@@ -1,7 +1,5 @@
 """Fencing for files: the newest token is stored next to the file, and writes with older tokens are rejected."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import secrets

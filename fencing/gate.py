@@ -1,7 +1,5 @@
 """The in-memory gate, and the rule shared by all guards: reject any token older than the newest one seen."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any, Final, Protocol
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """Fencing for SQL databases: the token is checked in the same transaction as the writes it protects."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager

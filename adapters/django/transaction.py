@@ -1,7 +1,5 @@
 """An atomic block that holds a lock until the outermost transaction ends."""
 
-from __future__ import annotations
-
 import functools
 import sys
 import warnings
@@ -9,7 +7,7 @@ import weakref
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from types import TracebackType
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
@@ -37,8 +35,6 @@ from .connection import DbApiConnection, guard_for
 from .detours import bypass_replicas, bypassing_query_cache, refusing_other_databases
 from .internals import WRAPPED_METHODS, check_internals, in_transaction, incompatible, only_test_case_is_open
 from .pooler import detect_pooler, reserve_server
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 def locked_transaction(
@@ -155,7 +151,7 @@ class LockedTransaction:
         self._is_unused = False  # a copy may be used instead
         return vars(self)
 
-    def __call__(self, function: F) -> F:
+    def __call__[F: Callable[..., Any]](self, function: F) -> F:
         self._is_unused = False
         if is_coroutine_function(function):
             raise BadRequest(

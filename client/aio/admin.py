@@ -1,7 +1,5 @@
 """Client calls that keep no local state: semaphores, pins, namespaces, registers, events and keys."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from ...core.errors import LessorError

@@ -76,7 +76,7 @@ def call_at_loop_end(method: Callable[[], Awaitable[None]]) -> object:
     return generator
 
 
-def resolve[T](future: "asyncio.Future[T]", result: T) -> None:
+def resolve[T](future: asyncio.Future[T], result: T) -> None:
     """Set the result of a future from any thread, unless it is already done."""
     if not is_current_loop(loop := future.get_loop()):
         call_soon(loop, partial(resolve, future, result))

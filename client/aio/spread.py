@@ -1,7 +1,5 @@
 """Shares shards among the replicas of a program, so that each runs on one of them."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect  # asyncio only
 from collections.abc import Awaitable, Callable, Iterable

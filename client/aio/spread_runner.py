@@ -4,7 +4,7 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from ...core.text import format_name
 from ..runtime import sigterm
@@ -16,8 +16,6 @@ from .lease import Lease
 from .loop import call_soon, is_current_loop, running_loop
 from .relay import Relay
 from .shard import Shard
-
-T = TypeVar("T")
 
 POLL_S: Final = 0.05
 """How often to check on spreads that run in other threads."""
@@ -145,7 +143,7 @@ class SpreadRunner(SpreadHost):
             return self._log_end(run, error)
         return self._log_end(run, None)
 
-    def _on_handler_done(self, run: Run, task: "asyncio.Task[Problem | None]") -> None:
+    def _on_handler_done(self, run: Run, task: asyncio.Task[Problem | None]) -> None:
         del self._handlers[run]
         if not task.cancelled() and (error := task.exception()) is not None:  # one that is not an `Exception`
             self._note_end(run, error)
@@ -153,7 +151,7 @@ class SpreadRunner(SpreadHost):
 
     # --- other tasks -------------------------------------------------------------------------------------------------
 
-    def _start_helper(self, coroutine: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
+    def _start_helper[T](self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = self._loop.create_task(coroutine, name="lessor-spread", context=self._context.copy())
         self._helpers.add(task)
         task.add_done_callback(self._helpers.discard)

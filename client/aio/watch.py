@@ -1,7 +1,5 @@
 """Watches: ordered streams of events."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from contextlib import suppress  # asyncio only

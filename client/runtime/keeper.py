@@ -20,6 +20,7 @@ import sys
 import tempfile
 from contextlib import suppress
 from typing import IO, Final
+lazy import ctypes
 
 from ...core.text import format_name
 from ...platforms import native
@@ -173,8 +174,6 @@ def _shared_file() -> IO[bytes]:
         except OSError:
             pass  # unsupported or forbidden by the kernel
     elif sys.platform == "linux":  # a Python that was built for an old glibc lacks the function
-        import ctypes  # noqa: PLC0415 - slow to import, and rarely needed
-
         create = getattr(ctypes.CDLL(None), "memfd_create", None)
         if create is not None and (descriptor := create(b"lessor-keeper", _MFD_CLOEXEC)) >= 0:
             return os.fdopen(descriptor, "r+b")

@@ -25,7 +25,7 @@ from ...transport import resolver
 _fork_hooks: list[Callable[[], None]] = [resolver.reset_after_fork]
 """Hooks that run first in the child, mainly to replace locks that a thread in the parent may have been holding."""
 
-_fork_resets: "weakref.WeakKeyDictionary[Any, Callable[[Any], None]]" = weakref.WeakKeyDictionary()
+_fork_resets: weakref.WeakKeyDictionary[Any, Callable[[Any], None]] = weakref.WeakKeyDictionary()
 
 _parent_objects: list[object] = []
 """Objects owned by the parent. Freeing them in the child would close resources that the parent still uses."""

@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import cache, partial
 from pathlib import Path
 from typing import Final
+lazy import ctypes
 
 from ...platforms import native
 
@@ -76,8 +77,6 @@ def prepare_fatal_signal() -> int:
 @cache
 def _install_exit_handler() -> int:
     """Make C's `_exit` the handler of an unused real-time signal, whose number thus becomes the exit status."""
-    import ctypes  # noqa: PLC0415 - slow to import, and rarely needed
-
     # Emulators and debuggers reserve the highest numbers, and libraries allocate from the lowest.
     unused = (signum for signum in range(signal.SIGRTMAX - 4, signal.SIGRTMIN, -1) if not is_handled_here(signum))
     signum, libc = next(unused, signal.SIGRTMAX), ctypes.CDLL(None)

@@ -13,7 +13,7 @@ task_id_counter = itertools.count(1 + int.from_bytes(os.urandom(6), "big"))
 use for as long as their leases are held.
 """
 
-asyncio_task_ids: "weakref.WeakKeyDictionary[object, int]" = weakref.WeakKeyDictionary()
+asyncio_task_ids: weakref.WeakKeyDictionary[object, int] = weakref.WeakKeyDictionary()
 
 
 class _Life:
@@ -27,7 +27,7 @@ class _ThreadLocal(threading.local):
 
 
 _local = _ThreadLocal()
-_greenlet_ids: "weakref.WeakKeyDictionary[object, int]" = weakref.WeakKeyDictionary()
+_greenlet_ids: weakref.WeakKeyDictionary[object, int] = weakref.WeakKeyDictionary()
 
 
 def current_thread_id() -> int:

@@ -53,7 +53,7 @@ class WithStatement:
         self.entry: Any = None
 
     @classmethod
-    def begin(cls) -> "WithStatement":
+    def begin(cls) -> WithStatement:
         """Return a new statement for the function that is looking up `__exit__`. Call this from `__get__`."""
         frame = sys._getframe(2)  # documented despite the underscore
         while frame.f_code.co_name in _LOOKUP_HELPERS and frame.f_back is not None:

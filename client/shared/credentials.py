@@ -15,6 +15,7 @@ from ...transport.security.keys import (
 from ..errors import BadRequest
 from ..normalization import normalize
 from .settings import KEY_VARIABLE, WITHHELD_KEY
+lazy from ...transport.security.secret import OPERATOR, find_secret
 
 type KeyFile = str | os.PathLike[str] | None
 
@@ -54,7 +55,5 @@ def find_key(key: KeyFile) -> str | None:
 def _derive_credentials() -> Credentials | None:
     if not (os.environ.get(SECRET_VARIABLE) or os.environ.get(SECRET_FILE_VARIABLE)):
         return None
-    from ...transport.security.secret import OPERATOR, find_secret  # noqa: PLC0415 - hashlib is slow to import
-
     secret = find_secret()
     return secret.derive_credentials(OPERATOR) if secret else None

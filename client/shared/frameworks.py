@@ -3,20 +3,15 @@
 A program need not have set up an adapter, and one that has not imported a framework never loads it through this module.
 """
 
-from __future__ import annotations
-
 import sys
+from collections.abc import Callable
 from functools import cache
 from importlib import import_module
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, Protocol, cast
+from typing import Any, Final, Protocol, cast
 
 from ...platforms.modules import get_loaded
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from ..errors import LockMisused
+from ..errors import LockMisused
 
 ticks: Final = count(1)
 """Puts the grants and the database writes of this process in order."""

@@ -1,8 +1,6 @@
 # Generated from client/aio/admin.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Client calls that keep no local state: semaphores, pins, namespaces, registers, events and keys."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from ...core.errors import LessorError

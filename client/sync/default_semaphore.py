@@ -1,15 +1,13 @@
 # Generated from client/aio/default_semaphore.py by tools/make_blocking.py: edit that file, then run `make format`.
 """The semaphore that uses the default client."""
 
-from __future__ import annotations
-
 from typing import Literal, cast
 
 from ..durations import Duration
 from ..errors import BadRequest
 from ..resources import Name
 from .default_client import default_client
-from .lease import Lease, OnLost  # noqa: F401 - `get_type_hints` needs Lease to resolve OnLost
+from .lease import OnLost
 from .recipes.semaphore import Semaphore
 
 

@@ -1,8 +1,6 @@
 # Generated from client/aio/spread.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Shares shards among the replicas of a program, so that each runs on one of them."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable
 

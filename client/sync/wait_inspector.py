@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 from ...core import limits
 from ...core.bookkeeping import PLANNER_SEGMENT, Listing
@@ -43,8 +43,6 @@ SESSIONS_PROBED_MAX: Final = 200
 
 type Verdicts = dict[Location, tuple[bool, int]]
 """Whether each lock is a planner's, and when that was read on the lease clock."""
-
-C = TypeVar("C", ClaimInfo, LeaseView)
 
 
 class WaitInspector(Inspector):
@@ -85,13 +83,13 @@ class WaitInspector(Inspector):
         query = Search("claims", "claim", namespace=namespace, state="waiting", text=suffix)
         return self.select_standbys(self.search(query, STANDBYS_MAX).rows, Listing(namespace, text=text))
 
-    def select_standbys(self, claims: Iterable[C], listing: Listing) -> list[C]:
+    def select_standbys[C: (ClaimInfo, LeaseView)](self, claims: Iterable[C], listing: Listing) -> list[C]:
         """Return those of the claims that the listing omits as standbys."""
         candidates = [claim for claim in claims if not claim.token and listing.may_hide_wait(claim.resources)]
         locks = self.select_planner_locks([(claim.namespace, claim.path) for claim in candidates])
         return [claim for claim in candidates if (claim.namespace, claim.path) in locks]
 
-    def omit_standbys(self, claims: Sequence[C], listing: Listing) -> list[C]:
+    def omit_standbys[C: (ClaimInfo, LeaseView)](self, claims: Sequence[C], listing: Listing) -> list[C]:
         hidden = {claim.claim for claim in self.select_standbys(claims, listing)}
         return [claim for claim in claims if claim.claim not in hidden]
 

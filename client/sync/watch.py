@@ -1,8 +1,6 @@
 # Generated from client/aio/watch.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Watches: ordered streams of events."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from functools import cached_property, partial

@@ -3,15 +3,14 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 Json = dict[str, Any]
-T = TypeVar("T")
 
-Fetch = Callable[[], Awaitable[tuple[T, float]]]
+type Fetch[T] = Callable[[], Awaitable[tuple[T, float]]]
 """Computes a response, and returns it along with the number of seconds for which it may be reused."""
 
 ENTRIES_MAX: Final = 64

@@ -244,7 +244,7 @@ class _Attempt:
                         state = await self._records.read(client, self._key)
                         await self._records.release_unrecorded(client, state, twin)
 
-    async def _await_delivery(self, client: Client, state: KeyState, acquire: "asyncio.Task[Lease]") -> bool:
+    async def _await_delivery(self, client: Client, state: KeyState, acquire: asyncio.Task[Lease]) -> bool:
         """Wait until there is both a grant and a request for it. Return False to give up the claim."""
         is_behind = False
         while not self._is_stopping:
@@ -379,7 +379,7 @@ class IdempotentAcquires:
             attempt.stop()  # a wait that has timed out does not use up its key
         attempt = self._attempts[name] = _Attempt(self._clients, self._records, self._events, self._queues, key, params)
 
-        def forget(task: "asyncio.Task[Lease | int | None]") -> None:
+        def forget(task: asyncio.Task[Lease | int | None]) -> None:
             retrieve_error(task)
             if self._attempts.get(name) is attempt:
                 del self._attempts[name]

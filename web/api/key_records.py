@@ -203,7 +203,7 @@ class KeyRecords:
         del self.sweeps[namespace], self._counts[namespace]
 
 
-def retrieve_error(task: "asyncio.Task[object]") -> None:
+def retrieve_error(task: asyncio.Task[object]) -> None:
     """Keep asyncio from logging the error of a task for which no request may be waiting."""
     if not task.cancelled():
         task.exception()

@@ -122,7 +122,7 @@ class LocktopusConnection:
             self._log_state(ENQUEUED)
             await self._respond(LOCK, ENQUEUED)
 
-    async def _is_enqueued(self, acquire_task: "asyncio.Task[Any]") -> bool:
+    async def _is_enqueued(self, acquire_task: asyncio.Task[Any]) -> bool:
         """Return whether the claim is in the cluster's queue. Return False early if the acquire completes."""
         poll = asyncio.create_task(self._queue_poller.fetch_waiters(self._client))
         try:
@@ -131,7 +131,7 @@ class LocktopusConnection:
         finally:
             _cancel_quietly(poll)
 
-    async def _handle_transition(self, transition: "asyncio.Task[Any]") -> None:
+    async def _handle_transition(self, transition: asyncio.Task[Any]) -> None:
         """Report a grant to the client. Raise LessorError if the acquire failed or the lease was lost."""
         self._transition = None
         if self._lease is not None:
@@ -199,7 +199,7 @@ def _lease_lost_error(lease: Lease) -> LeaseLost:
     return LeaseLost(f"the lock was lost: {lease.why_lost or 'another client released it using its token'}", lease.loss)
 
 
-def _cancel_quietly(task: "asyncio.Task[Any]") -> None:
+def _cancel_quietly(task: asyncio.Task[Any]) -> None:
     """Cancel a task and retrieve its exception, if any, so that asyncio does not log it."""
     task.cancel()
     task.add_done_callback(lambda _: task.cancelled() or task.exception())

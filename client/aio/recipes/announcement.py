@@ -1,7 +1,5 @@
 """A party's member that joins again whenever its lease is lost."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from dataclasses import replace

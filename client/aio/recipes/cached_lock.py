@@ -1,12 +1,10 @@
 """A lock that keeps one lease across many blocks."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from types import TracebackType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from ....core.wire.commands import FOREVER
 from ...clock import now_ms
@@ -29,8 +27,6 @@ from ..lease import Lease
 from ..lease_client import LeaseClient
 from ..lock import decorate
 from ..task_id import current_task_id
-
-F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
 
 WAIT_SLICE_MS: Final = 1_000
 """How often a caller that waits for its turn checks that the client is still usable."""
@@ -134,7 +130,7 @@ class CachedLock(BaseLock):
     def __repr__(self) -> str:
         return f"<CachedLock {self._name}>"
 
-    def __call__(self, function: F) -> F:
+    def __call__[F: Callable[..., Awaitable[Any]]](self, function: F) -> F:
         """Decorate a function so that every call holds this lock."""
         check_placeholders(function, [self._options.resources[0].path])
         return decorate(function, self)

@@ -1,7 +1,5 @@
 """Leader election."""
 
-from __future__ import annotations
-
 import asyncio
 from types import TracebackType
 from typing import Literal, Self

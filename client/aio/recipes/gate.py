@@ -1,7 +1,5 @@
 """A gate: a barrier that is shut and opened explicitly."""
 
-from __future__ import annotations
-
 import time
 
 from ....core.text import format_name

@@ -1,7 +1,5 @@
 """Group membership with unique member names."""
 
-from __future__ import annotations
-
 from ....core.text import format_name
 from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse

@@ -1,7 +1,5 @@
 """A context manager that detects leader changes."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from types import TracebackType

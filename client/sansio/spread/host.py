@@ -55,7 +55,7 @@ class Failure:
     is_outage: bool = False  # a lock service was unavailable, though perhaps not the spread's own
 
     @classmethod
-    def from_error(cls, error: BaseException | None) -> "Failure":
+    def from_error(cls, error: BaseException | None) -> Failure:
         return cls("" if error is None else type(error).__name__, is_outage=isinstance(error, Unavailable))
 
 

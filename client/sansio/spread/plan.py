@@ -62,13 +62,13 @@ class _Share:
         self.groups.setdefault(mask, []).append(key)
         self.load += 1
 
-    def pass_on(self, mask: int, taker: "_Share") -> None:
+    def pass_on(self, mask: int, taker: _Share) -> None:
         taker.add(mask, self.groups[mask].pop())
         self.load -= 1
         if not self.groups[mask]:
             del self.groups[mask]
 
-    def find_group_for(self, taker: "_Share") -> int:
+    def find_group_for(self, taker: _Share) -> int:
         """Return the mask of some shard that the taker lists too, or 0."""
         for mask in self.groups:
             if mask & taker.bit:

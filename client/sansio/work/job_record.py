@@ -48,15 +48,15 @@ class JobRecord:
     failure: JobRun | None = None
     failures: int = 0
 
-    def begin(self, run: JobRun, overdue_after_ms: int) -> "JobRecord":
+    def begin(self, run: JobRun, overdue_after_ms: int) -> JobRecord:
         return replace(self.abandon(), running=run, overdue_after_ms=overdue_after_ms)
 
-    def end(self, run: JobRun) -> "JobRecord":
+    def end(self, run: JobRun) -> JobRecord:
         if run.error:
             return replace(self, running=None, failure=run, failures=self.failures + 1)
         return replace(self, running=None, success=run, failures=0)
 
-    def abandon(self) -> "JobRecord":
+    def abandon(self) -> JobRecord:
         """Count the run that is recorded as running as a failure, because its lease has ended."""
         return self if self.running is None else self.end(replace(self.running, error=NO_RESULT))
 

@@ -11,6 +11,8 @@ from ....transport.local.location import Location
 from ...clock import now_ms
 from ...errors import DirectoryUnusable
 from ..credentials import KeyFile
+lazy from ....transport.local.directory import AbandonedDirectory
+lazy from ...runtime.local_node import ensure_node
 
 POLL_MS: Final = 2
 """How often an engine checks whether its lookup has finished."""
@@ -24,8 +26,6 @@ _located: set[Path] = set()
 
 def locate(directory: Path, *, may_create: bool = True) -> Location:
     """Find the directory's node, starting it if necessary."""
-    from ...runtime.local_node import ensure_node  # noqa: PLC0415 - most clients never need it
-
     try:
         location = ensure_node(directory, may_create=may_create and directory not in _located)
     except LessorError as error:  # as with a refused key, waiting will not help, and the message says what will
@@ -46,8 +46,7 @@ class Lookup:
     """Finds the node on a thread, because the engine must keep reporting expired leases."""
 
     def __init__(self, directory: Path) -> None:
-        from ...runtime import local_node  # noqa: F401, PLC0415 - a fork during an import on the thread could deadlock
-
+        _ = ensure_node, AbandonedDirectory  # import them now: a fork during an import on the thread could deadlock
         self.is_abandoned = False
         """Whether the last lookup showed that the node will not come back."""
         self.has_failed = False
@@ -75,9 +74,6 @@ class Lookup:
         return self._result
 
     def _run(self, known: Location | None) -> None:
-        from ....transport.local.directory import AbandonedDirectory  # noqa: PLC0415 - both are already imported
-        from ...runtime.local_node import ensure_node  # noqa: PLC0415
-
         try:
             self._result = ensure_node(self._directory, known)
         except BaseException as error:  # noqa: BLE001 - reported to the callers that are waiting

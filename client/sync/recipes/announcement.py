@@ -1,8 +1,6 @@
 # Generated from client/aio/recipes/announcement.py by tools/make_blocking.py: edit that file, then run `make format`.
 """A party's member that joins again whenever its lease is lost."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from dataclasses import replace

@@ -1,8 +1,6 @@
 # Generated from client/aio/recipes/barrier.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Barriers, which let a fixed number of parties start or finish together."""
 
-from __future__ import annotations
-
 import time
 from types import TracebackType
 from typing import Self

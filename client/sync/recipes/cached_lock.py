@@ -1,13 +1,11 @@
 # Generated from client/aio/recipes/cached_lock.py by tools/make_blocking.py: edit that file, then run `make format`.
 """A lock that keeps one lease across many blocks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from types import TracebackType
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from ....core.wire.commands import FOREVER
 from ...clock import now_ms
@@ -30,8 +28,6 @@ from ..lease import Lease
 from ..lease_client import LeaseClient
 from ..lock import decorate
 from ..task_id import current_task_id
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 WAIT_SLICE_MS: Final = 1_000
 """How often a caller that waits for its turn checks that the client is still usable."""
@@ -133,7 +129,7 @@ class CachedLock(BaseLock):
     def __repr__(self) -> str:
         return f"<CachedLock {self._name}>"
 
-    def __call__(self, function: F) -> F:
+    def __call__[F: Callable[..., Any]](self, function: F) -> F:
         """Decorate a function so that every call holds this lock."""
         check_placeholders(function, [self._options.resources[0].path])
         return decorate(function, self)

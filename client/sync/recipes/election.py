@@ -1,8 +1,6 @@
 # Generated from client/aio/recipes/election.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Leader election."""
 
-from __future__ import annotations
-
 import threading
 from types import TracebackType
 from typing import Literal, Self

@@ -1,8 +1,6 @@
 # Generated from client/aio/recipes/gate.py by tools/make_blocking.py: edit that file, then run `make format`.
 """A gate: a barrier that is shut and opened explicitly."""
 
-from __future__ import annotations
-
 import time
 
 from ....core.text import format_name

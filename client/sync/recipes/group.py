@@ -1,8 +1,6 @@
 # Generated from client/aio/recipes/group.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Group membership with unique member names."""
 
-from __future__ import annotations
-
 from ....core.text import format_name
 from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse

@@ -1,21 +1,17 @@
 # Generated from client/aio/recipes/observation.py by tools/make_blocking.py: edit that file, then run `make format`.
 """An iterator over changes to an election's leader or to the membership of a party or group."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import TracebackType
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from ...resources import Name
 from ...shared.recipes import may_change_holders
 from ..lease_client import LeaseClient
 from .watching import wake_only_for
 
-T = TypeVar("T")
 
-
-class Observation(Generic[T]):  # noqa: UP046 - `get_type_hints` of a method must find T in the module
+class Observation[T]:
     """Yields the current value, and then the new value after each change. Short-lived values may be skipped."""
 
     def __init__(self, client: LeaseClient, name: Name, *, fetch: Callable[[], T]) -> None:

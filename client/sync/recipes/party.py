@@ -1,8 +1,6 @@
 # Generated from client/aio/recipes/party.py by tools/make_blocking.py: edit that file, then run `make format`.
 """A party: an ad hoc set of live members, such as the servers that are up."""
 
-from __future__ import annotations
-
 from ...durations import Duration
 from ...resources import Name, read
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options

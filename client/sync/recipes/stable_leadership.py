@@ -2,8 +2,6 @@
 # format`.
 """A context manager that detects leader changes."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
