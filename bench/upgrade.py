@@ -25,7 +25,7 @@ import lessor
 from lessor.core.wire import versions
 from lessor.testing.local_cluster import LocalCluster
 
-LAST_RELEASE = "49b068bf"
+LAST_RELEASE = "7adaef22"
 """The commit of release 0.14.0."""
 
 HELD_LEASES = 20

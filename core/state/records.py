@@ -103,8 +103,8 @@ class StateHeader:
 
     @property
     def has_several_members(self) -> bool:
-        """Whether there are known to be several. Only a missing founder leaves them unrecorded at the baseline."""
-        return len(self.members.voters) > 1 or (not self.members.voters and self.version >= versions.BASELINE)
+        """Whether there are known to be several. Only a missing founder leaves them unrecorded."""
+        return len(self.members.voters) > 1 or (not self.members.voters and self.version >= versions.UNRECORDED_MEMBERS)
 
 
 @wire(121)

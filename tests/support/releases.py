@@ -12,7 +12,7 @@ import pytest
 from .patience import python_path
 from .project import ROOT
 
-LAST_RELEASE = "0.14.0"
+LAST_RELEASE = "0.15.0"
 """The release whose clients and nodes must work with today's."""
 
 COMMITS = {
@@ -21,6 +21,7 @@ COMMITS = {
     "0.6.0": "3df402e1",
     "0.9.0": "a4c1fd2c",
     "0.14.0": "49b068bf",
+    "0.15.0": "7adaef22",
 }
 
 

@@ -19,7 +19,7 @@ from ..support.waiting import until
 
 pytestmark = pytest.mark.slow
 
-TOO_OLD = ["0.4.0", "0.9.0"]
+TOO_OLD = ["0.4.0", "0.14.0"]
 
 
 def work_together(first, second, name):

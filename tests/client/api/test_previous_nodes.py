@@ -1,4 +1,4 @@
-"""This release's client and commands against real nodes of 0.14.0, which can stay below the baseline."""
+"""This release's client and commands against real nodes of 0.15.0, which can stay below the baseline."""
 
 import importlib
 import json
@@ -18,7 +18,6 @@ from ...support.releases import LAST_RELEASE, import_release
 from ...support.sockets import free_endpoints
 from ...support.upgrades import wait_for_upgrade
 from ...support.waiting import until
-from .test_pools import use
 
 pytestmark = pytest.mark.slow
 
@@ -82,44 +81,8 @@ def test_no_call_works_until_every_member_has_started(cluster):
 def test_status_and_doctor_name_the_cause_and_the_cure(cluster, capsys):
     endpoints = "--endpoints", ",".join(cluster.endpoints)
     main(["status", *endpoints])
-    assert f"state version 1, but clients need {BASELINE} or later; {CURE}" in capsys.readouterr().out
+    assert f"state version {BASELINE - 1}, but clients need {BASELINE} or later; {CURE}" in capsys.readouterr().out
     assert main(["doctor", "--json", *endpoints]) != exit_codes.OK
     findings = {finding["check"]: finding for finding in json.loads(capsys.readouterr().out)["findings"]}
     assert (findings["releases"]["level"], CURE in findings["releases"]["remedy"]) == ("fault", True)
     assert not {"names", "work"} & findings.keys()
-
-
-def test_the_client_recovers_whenever_the_nodes_forget_its_announcement(cluster, package, monkeypatch):
-    def forget():
-        for table in tables:
-            table._entries = type(table._entries)()
-
-    def remember(self, *arguments):
-        tables.add(self)
-        put(self, *arguments)
-
-    announcements, tables = importlib.import_module(f"{package}.core.gateway.clients").ClientVersions, set()
-    put = announcements.put
-    monkeypatch.setattr(announcements, "put", remember)
-    cluster.complete()
-    with (
-        ThreadPoolExecutor() as pool,
-        lessor.connect(cluster.endpoints) as client,
-        lessor.connect(cluster.endpoints) as other,
-    ):
-        held = other.acquire("gpu", ttl=600)
-        waiting = pool.submit(use, client.lock_any([("gpu", "1"), ("gpu", "2")], ttl=600))
-        until(lambda: waiting.done() or client.waiting(), "it is queued")
-        forget()
-        held.release()
-        assert waiting.result(60) in ([("gpu", "1")], [("gpu", "2")])
-
-        forget()
-        with client.rate_limit("api", 5, per="1h") as permit:
-            assert permit.remaining == 4
-
-        lease = client.acquire("x", ttl=600)
-        forget()
-        other.break_lease(lease.token, "expired")
-        until(lambda: lease.loss, "the holder to learn of the break")
-        assert lease.loss is lessor.Loss.BROKEN
