@@ -1,7 +1,6 @@
 """The label that a client appends to its session's description to say who and where it is.
 
-The label is part of the description rather than a field of its own, so that nodes of every release accept it.
-`ListRecords` omits it, because older clients would show it as part of the description.
+The label is stored as a part of the description. `Search` returns it, and `ListRecords` omits it.
 """
 
 import re

@@ -9,7 +9,7 @@ from lessor.core.wire.results import ClaimStatus
 
 from ...support.leases import StateDriver
 from ...support.marks import permit, permits
-from ..support.access import Service, claim, is_refused
+from ..support.access import Service, claim
 from ..support.quotas import Marked
 from .commands.test_mark_results import fill_with_results
 from .quotas.test_reserves import Limited
@@ -39,12 +39,6 @@ def test_a_register_is_charged_to_its_key(is_in_effect):
     service.execute_as("ann", c.PutRegister("n", ("a", "b"), token, 0, b"x"))
     (register,) = [record for record in service.state.registers.table.records() if record.namespace == "n"]
     assert register.owner == ("ann" if is_in_effect else "")
-
-
-@BEFORE_AND_AFTER
-def test_a_listing_of_what_its_key_cannot_see(is_in_effect):
-    service = set_version(Service(), versions.BLIND_LISTINGS, is_in_effect)
-    assert is_refused(service.execute_as("eve", c.ListClaims("n", 0, 9))) == is_in_effect
 
 
 @BEFORE_AND_AFTER

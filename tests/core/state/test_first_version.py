@@ -10,7 +10,6 @@ from lessor.core.errors import Malformed
 from lessor.core.state.first_version import downgrade_to_v1
 from lessor.core.wire import causes, reasons
 from lessor.core.wire.codec import decode, encode, to_list
-from lessor.core.wire.events import Event
 from lessor.core.wire.results import (
     FAILURE_MESSAGES,
     ClaimPhase,
@@ -25,12 +24,8 @@ from lessor.core.wire.results import (
 
 from ...support.wire_values import random_instance
 
-FIELDS = {
-    43: 4, 60: 5, 61: 1, 62: 8, 63: 2, 64: 4, 65: 1, 66: 1, 67: 0, 68: 0, 69: 2, 70: 14, 71: 5, 90: 13,
-    131: 7, 132: 7, 133: 1, 134: 1, 135: 4, 136: 2, 137: 3, 138: 1, 139: 1, 140: 6, 141: 8, 142: 7, 143: 4, 144: 5,
-    145: 2, 146: 3, 147: 1, 148: 3, 151: 5,
-}  # fmt: skip
-"""The number of fields in the first release, by code, for results, events and everything inside them."""
+FIELDS = {62: 8, 64: 4, 65: 1, 66: 1, 67: 0, 68: 0, 69: 2, 134: 1, 135: 4, 136: 2, 137: 3, 138: 1, 147: 1, 148: 3}
+"""The number of fields in the first release, by code, for the results of writes and everything inside them."""
 
 
 def check_fields(message: Any) -> None:
@@ -44,16 +39,16 @@ def check_fields(message: Any) -> None:
 
 
 @pytest.mark.slow
-def test_no_result_has_a_field_that_the_first_release_does_not_know() -> None:
+def test_no_stored_result_has_a_field_that_the_first_release_does_not_know() -> None:
     rng, met = Random(1), set()
-    for kind in (*get_args(Result), Event):
+    for kind in get_args(Result):
         for _ in range(100):
             old = downgrade_to_v1(random_instance(rng, kind))
             if (code := to_list(old)[0]) in FIELDS:
                 check_fields(old)
                 assert downgrade_to_v1(old) == old
                 met.add(code)
-    assert len(met) > 20
+    assert met == set(FIELDS) - {135}  # that is only a part
 
 
 TOMBSTONE = Tombstone(1, "ann's", 5, 1, 2, 3, "", causes.SESSION_EXPIRED)
@@ -108,16 +103,6 @@ def test_a_long_reason_is_cut_so_that_the_stored_reply_can_be_read(result: Any) 
         decode(encode(Failed("", reasons.format_reason(result))))
     old = downgrade_to_v1(result)
     assert decode(encode(old)) == old
-
-
-def test_an_event_has_a_cause_text_only_if_its_kind_does_not_imply_the_cause() -> None:
-    def event(kind: str, **more: Any) -> Event:
-        return Event(1, 1, 1, kind, "n", ("a",), 3, 5, 1, "ann", 0, **more)
-
-    assert downgrade_to_v1(event("expired", cause=causes.EXPIRED, wall_ms=9)) == event("expired")
-    assert downgrade_to_v1(event("broken", cause=causes.BROKEN, why="gone")) == event("broken", why="gone")
-    dropped = event("broken", cause=causes.NAMESPACE_DROPPED)
-    assert downgrade_to_v1(dropped) == event("broken", why="its namespace was dropped")
 
 
 def test_unknown_details_from_a_newer_service_are_shown_by_their_code() -> None:

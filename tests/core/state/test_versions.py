@@ -45,7 +45,10 @@ from ...support.project import ROOT
 RECORDER = runpy.run_path(str(ROOT / "tools" / "record_log.py"))
 
 RECORDED_VERSIONS = (1, 4, *range(5, versions.LATEST + 1))
-"""The release that introduced each has recorded logs: the entries, a digest of all outputs, and the snapshot."""
+"""The release that introduced each has recorded logs: the entries, a digest of all outputs, and the snapshot.
+
+The digests for versions 1 and 4 have their releases' events, but today's responses and notices, which nobody stores.
+"""
 
 TERM = Ballot(1, 1)
 

@@ -171,11 +171,3 @@ def test_the_notice_differs_from_the_grant_by_one_bit() -> None:
     (notice,) = service.notices
     assert notice == Notice(service.anna, 0, replace(lease, waiters_ahead=1))
     assert notice.status.contended
-
-
-def test_nothing_is_reported_before_the_cluster_is_upgraded() -> None:
-    service = Service(versions.CONTENTION_NOTICES - 1)
-    lease = service.request(service.anna, write("a"))
-    service.request(service.ben, write("a"))
-    assert service.notices == []
-    assert not service.poll(service.anna, lease.claim)
