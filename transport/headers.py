@@ -1,8 +1,7 @@
 """The header frame of a peer packet, which carries the sender's cluster ID, epoch and journal position.
 
 The packet itself only identifies the cluster configuration that the sender was started with. That is all a new node
-knows, and all that version 0.1.0 sends. That version reads only the last frame of a message, so a separate header
-frame is backward compatible. For the same reason, a `PeerHello` travels in its own frame ahead of the header.
+knows. A `PeerHello` travels in its own frame ahead of the header.
 """
 
 from collections.abc import Sequence
@@ -15,15 +14,9 @@ from ..core.value import value
 from ..core.wire.codec import INT_MAX, decode
 from ..core.wire.messages import JournalPosition, PeerHello
 
-_FIELDS: Final = Struct(">QQQ")
-_JOINED: Final = b"\1"
-"""The flag byte that follows the fixed fields. It is optional on the wire."""
+_FIELDS: Final = Struct(">QQQ?HH")
+"""The numbers of `Header`, and the size of its addresses, which follow, separated by spaces."""
 
-_EPOCH_FIELDS: Final = Struct(">HH")
-"""The epoch and the size of the addresses, which follow it, separated by spaces. Older releases send none of these."""
-
-_EPOCH_OFFSET: Final = _FIELDS.size + len(_JOINED)
-_ADDRESSES_OFFSET: Final = _EPOCH_OFFSET + _EPOCH_FIELDS.size
 _ADDRESSES_MAX: Final = 2
 
 
@@ -41,27 +34,26 @@ class Header:
 
 
 def encode_header(header: Header) -> bytes:
-    fields = _FIELDS.pack(header.cluster, header.journal.boot, header.journal.commits)
-    addresses = " ".join(header.addresses).encode()
-    return fields + (_JOINED if header.joined else b"\0") + _EPOCH_FIELDS.pack(header.epoch, len(addresses)) + addresses
+    journal, addresses = header.journal, " ".join(header.addresses).encode()
+    return (
+        _FIELDS.pack(header.cluster, journal.boot, journal.commits, header.joined, header.epoch, len(addresses))
+        + addresses
+    )
 
 
 def decode_header(frames: Sequence[bytes]) -> Header:
-    """Decode the header of a message received on a ROUTER, or return an empty header if there is none.
+    """Decode the header of a message received on a ROUTER, or raise `Malformed`.
 
-    Trailing bytes are ignored, so that later versions can add fields. An invalid header raises `Malformed`.
+    Trailing bytes are ignored, so that later versions can add fields.
     """
-    if len(frames) < 3 or not frames[-2]:  # the first frame is the routing ID and the last is the packet
-        return Header()
-    if len(frames[-2]) < _FIELDS.size:
-        raise Malformed(f"a packet header must be at least {_FIELDS.size} bytes, got {len(frames[-2])}")
-    cluster, boot_id, commits = _FIELDS.unpack_from(frames[-2])
+    frame = frames[-2] if len(frames) > 2 else b""  # the first frame is the routing ID and the last is the packet
+    if len(frame) < _FIELDS.size:
+        raise Malformed("its header is incomplete; if its sender runs an old release of lessor, upgrade that node")
+    cluster, boot_id, commits, joined, epoch, size = _FIELDS.unpack_from(frame)
     if cluster | boot_id | commits > INT_MAX:
         raise Malformed(f"packet header fields must be at most {INT_MAX}")
-    frame = frames[-2]
-    epoch, size = _EPOCH_FIELDS.unpack_from(frame, _EPOCH_OFFSET) if len(frame) >= _ADDRESSES_OFFSET else (0, 0)
-    addresses = _decode_addresses(frame[_ADDRESSES_OFFSET : _ADDRESSES_OFFSET + size]) if size else ()
-    return Header(cluster, JournalPosition(boot_id, commits), frame.startswith(_JOINED, _FIELDS.size), epoch, addresses)
+    addresses = _decode_addresses(frame[_FIELDS.size : _FIELDS.size + size]) if size else ()
+    return Header(cluster, JournalPosition(boot_id, commits), joined, epoch, addresses)
 
 
 def _decode_addresses(data: bytes) -> tuple[str, ...]:

@@ -118,7 +118,7 @@ def diagnose_node(status: StatusResponse, observations: Observations) -> tuple[C
         conditions.append(ConditionKind.INSTALLING.create(node, f"node {node} {copy.describe()}", remedy))
     if vitals.starting:
         conditions.append(diagnose_starting(node))
-    elif not _is_member(status, status):
+    elif not status.includes(status):
         conditions.append(_diagnose_non_voter(status, observations))
     else:
         hung, size = [node] if vitals.unresponsive else [], len(status.members) or 1
@@ -407,7 +407,7 @@ def filter_members(statuses: Sequence[StatusResponse]) -> list[StatusResponse]:
     if all(map(_is_empty, statuses)):
         return list(statuses)
     newest = newest_status(statuses)
-    return [status for status in statuses if _is_member(status, newest)]
+    return [status for status in statuses if newest.includes(status)]
 
 
 def _collect_reported(statuses: Sequence[StatusResponse], members: Sequence[StatusResponse]) -> list[Condition]:
@@ -472,7 +472,7 @@ def _is_empty(status: StatusResponse) -> bool:
 
 def _awaits_admission(status: StatusResponse) -> bool:
     """Return whether a non-member shows no sign of ever having had a vote. A new node copies the state without one."""
-    was_member = _is_member(status, status) or find_condition(status.conditions, ConditionKind.REMOVED)
+    was_member = status.includes(status) or find_condition(status.conditions, ConditionKind.REMOVED)
     return _is_empty(status) or (bool(status.joined_as) and not was_member)
 
 
@@ -483,10 +483,6 @@ def _may_be_restored(status: StatusResponse) -> bool:
 
 def _is_single_server(status: StatusResponse) -> bool:
     return [member.endpoint for member in status.members] == [""]
-
-
-def _is_member(status: StatusResponse, reference: StatusResponse) -> bool:
-    return not reference.members or reference.includes(status)  # version 0.1.0 lists no members
 
 
 def _latest_leader(statuses: Iterable[StatusResponse]) -> int:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from itertools import permutations
 
 from ..ballot import Ballot
+from ..wire import versions
 from ..wire.requests import Condition, Counter, StatusResponse
 from .conditions import ConditionKind
 
@@ -19,7 +20,8 @@ def to_term_counters(term: Ballot) -> tuple[Counter, Counter]:
 
 def diagnose_divergence(statuses: Sequence[StatusResponse]) -> list[Condition]:
     """Given statuses of one cluster, return a condition if no single log can explain them."""
-    for earlier, later in permutations([status for status in statuses if status.identity], 2):
+    serving = [status for status in statuses if status.state_version >= versions.BASELINE]
+    for earlier, later in permutations(serving, 2):
         if earlier.applied_upto <= later.applied_upto and not _can_precede(earlier, later):
             cause = (
                 f"nodes {earlier.node} and {later.node} have applied different changes, so a lock can be granted "
@@ -34,16 +36,13 @@ def diagnose_divergence(statuses: Sequence[StatusResponse]) -> list[Condition]:
 
 
 def _can_precede(earlier: StatusResponse, later: StatusResponse) -> bool:
-    if earlier.revision > later.revision or earlier.last_token > later.last_token > 0:  # old nodes report no token
+    if earlier.revision > later.revision or earlier.last_token > later.last_token:
+        return False
+    if _get_term(earlier) > _get_term(later):  # a log's terms only rise
         return False
     is_same_slot = earlier.applied_upto == later.applied_upto
-    first, second = _get_term(earlier), _get_term(later)
-    if first is not None and second is not None and first > second:  # a log's terms only rise
-        return False
     return not is_same_slot or (earlier.sessions, earlier.held) == (later.sessions, later.held)
 
 
-def _get_term(status: StatusResponse) -> Ballot | None:
-    """Return None for an old node, which reports no term."""
-    counter = status.counter("term_counter", -1)
-    return None if counter < 0 else Ballot(counter, status.counter("term_node"))
+def _get_term(status: StatusResponse) -> Ballot:
+    return Ballot(status.counter("term_counter"), status.counter("term_node"))

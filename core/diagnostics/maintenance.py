@@ -29,13 +29,13 @@ def find_stop_blocker(node: int, responses: Mapping[str, StatusResponse | None],
         return outage.cause
     voters = {status.node: status for status in filter_members(statuses)}
     newest = newest_status(statuses)
-    listed = [member.node for member in newest.members]  # version 0.1.0 lists no members
-    if listed and node not in listed and all(status.node != node for status in statuses):
+    listed = [member.node for member in newest.members]
+    if node not in listed and all(status.node != node for status in statuses):
         raise LessorError(f"node {node} is not a member; `lessor member list` shows the node IDs")
-    size = len(listed) or len(responses)
-    if size <= 2 and node in (listed or [node]):
+    size = len(listed)
+    if size <= 2 and node in listed:
         raise LessorError(f"a cluster of {size} needs every node; it is unavailable while node {node} is stopped")
-    others = [member for member in listed or voters if member != node]
+    others = [member for member in listed if member != node]
     problems = {member: _find_problem(voters.get(member), leader, applied_upto, newest.epoch) for member in others}
     for condition in conditions:
         if condition.name == ConditionKind.DUPLICATE_MEMBER and condition.node in problems:

@@ -16,8 +16,7 @@ A peer responds even if it cannot vote yet, so nodes that start together do not 
 peer is queried as soon as it is back. If that peer remembers a later position, the node stops, even if it has voted in
 the meantime.
 
-The check is enabled only once the replicated state has a version that lessor 0.1.0 cannot read, because that
-release cannot open a journal that counts its commits.
+A journal starts to count its commits at the state's first `Upgrade`, before which no client is served.
 """
 
 from collections import deque
@@ -54,7 +53,7 @@ RANDOM_RANGE: Final = 2**32
 """A boot ID is the boot count times this value, plus a random number below it."""
 
 UNKNOWN_POSITION: Final = JournalPosition(boot=0, commits=0)
-"""The position of a journal that does not count its commits yet, as in older releases."""
+"""The position of a journal that does not count its commits yet."""
 
 
 def next_boot_id(boots: Sequence[JournalPosition], random: float) -> int:
@@ -292,11 +291,10 @@ class RollbackCheckingAcceptor(Acceptor):
             self._start_voting(effects)
 
     def _member_positions(self) -> PeerPositions:
-        """Return the members' positions to store. Omit incarnations while an older release may read the journal."""
+        """Return the members' positions to store."""
         recorded = {voter.node: voter.incarnation for voter in self.voters}
-        with_incarnations = self.version >= versions.INCARNATIONS
         return tuple(
-            ((node, incarnation if with_incarnations else 0), observation)
+            ((node, incarnation), observation)
             for (node, incarnation), observation in self.peer_journals.all_positions()
             if node in self.members and recorded.get(node, 0) in (0, incarnation)
         )

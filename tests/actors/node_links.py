@@ -80,6 +80,8 @@ PEER_MESSAGES: dict[Role, tuple[Any, ...]] = {
 }
 """Messages that node 2 may send to each role."""
 
+HEADER = encode_header(Header())
+
 
 class Roster(dict[int, int]):
     """An in-memory version of the founder incarnations that node 1 stores in its data directory."""
@@ -140,7 +142,9 @@ class NodeLinks:
         return batch[:-1]
 
     def deliver_packet(self, role: Role, *messages: Any, sender: Sender | None = None) -> list[Any]:
-        return self.deliver(role, [encode_peer_packet(sender or Sender(CLUSTER, PEER, INCARNATIONS[PEER]), messages)])
+        return self.deliver(
+            role, [HEADER, encode_peer_packet(sender or Sender(CLUSTER, PEER, INCARNATIONS[PEER]), messages)]
+        )
 
 
 def listen(node1: NodeLinks, node: int, role: Role) -> Socket:

@@ -15,6 +15,7 @@ from lessor.core.endpoints import for_role, parse
 from lessor.core.wire.requests import StatusResponse
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.feed_subscriber import FeedSubscriber
+from lessor.transport.headers import Header, encode_header
 from lessor.transport.sockets import Context
 
 from ..support.platforms import require_linux
@@ -146,8 +147,10 @@ class Target:
 
     def send_packets(self, role: Role, *packets: bytes) -> None:
         """Send each packet in its own message, and wait until the node has read them."""
+        is_for_peers = role in (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
+        header = zmtp_frame(encode_header(Header()), more=True) if is_for_peers else b""
         with self.peer(role) as peer:
-            peer.send(b"".join(zmtp_frame(packet) for packet in packets))
+            peer.send(b"".join(header + zmtp_frame(packet) for packet in packets))
             self.read_all(peer, role)
 
     def read_all(self, peer: RawPeer, role: Role) -> None:

@@ -20,7 +20,6 @@ from lessor.core.wire.messages import (
     Fetched,
     FetchSnapshot,
     Heartbeat,
-    LostJournal,
     Nack,
     Prepare,
     Promise,
@@ -298,26 +297,22 @@ def test_messages_sent_to_the_wrong_port_are_counted_and_dropped(target: Target)
 def forged_messages(node: int) -> dict[Role, list[Any]]:
     """Messages that would do harm if the node accepted them."""
     high = Ballot(1_000_000, node)
-    lost_journals = [LostJournal(1, 1), LostJournal(1, INT_MAX)]
     return {
         Role.PROPOSER: [
             Heartbeat(high, INT_MAX),
             Nack(Ballot(1, 1), node, high),
             Promise(Ballot(1, 1), node, 1, (), 0, INT_MAX),
-            *lost_journals,
         ],
         Role.ACCEPTOR: [
             Prepare(high, 1),
             Accept(high, 1, b"forged", INT_MAX),
             Fetch(node, 1),
             Fetched(node, (), INT_MAX),
-            *lost_journals,
         ],
         Role.LEARNER: [
             Accepted(high, node, 1),
             FetchSnapshot(node, 0, 0),
             SnapshotChunk(node, INT_MAX, 0, 1, b"x"),
-            *lost_journals,
         ],
     }
 

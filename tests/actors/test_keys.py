@@ -21,6 +21,7 @@ from lessor.core.endpoints import for_role
 from lessor.core.wire.messages import Heartbeat
 from lessor.core.wire.requests import StatusRequest
 from lessor.transport.feed_subscriber import FeedSubscriber
+from lessor.transport.headers import Header, encode_header
 from lessor.transport.packets import Sender, encode_packet, encode_peer_packet
 from lessor.transport.security.handshakes import MECHANISM_MISMATCH, HandshakeTracker
 from lessor.transport.security.keys import make_key, read_client_credentials
@@ -109,7 +110,7 @@ def test_known_node_cannot_impersonate_another(tmp_path: Path) -> None:
         before = victim.counters.counts["packets_foreign"]
         sender = Sender(victim._sender.cluster, 3, cluster.nodes[3].directory.incarnation)
         packet = encode_peer_packet(sender, [Heartbeat(Ballot(99, 3), 0)])
-        until(lambda: send(socket, [packet]), "the connection")
+        until(lambda: send(socket, [encode_header(Header()), packet]), "the connection")
         until(lambda: victim.counters.counts["packets_foreign"] > before, "the packet to be refused")
         assert cluster.take()
         assert query_status([cluster.endpoints[1]], 60, cluster.key("alice")).ballot < Ballot(99, 3)

@@ -24,7 +24,6 @@ from lessor.core.wire.messages import (
     HeartbeatResponse,
     InboundPositionQuery,
     JournalPosition,
-    LostJournal,
     Nack,
     PeerHello,
     PositionQuery,
@@ -39,11 +38,24 @@ from lessor.core.wire.messages import (
 from lessor.core.wire.requests import Busy
 from lessor.transport.headers import Header, encode_header
 from lessor.transport.packets import VERSION, Sender, decode_peer_packet, encode_peer_packet
-from lessor.transport.sockets import Socket, bind_router, connect_dealer, receive, send
+from lessor.transport.sockets import connect_dealer, receive, send
 
 from ..support.waiting import until
 from ..support.wire_values import CLASSES, random_instance
-from .node_links import BALLOT, CLUSTER, INCARNATIONS, ME, OTHER, PEER, PEER_MESSAGES, VOTE, NodeLinks, Roster, listen
+from .node_links import (
+    BALLOT,
+    CLUSTER,
+    HEADER,
+    INCARNATIONS,
+    ME,
+    OTHER,
+    PEER,
+    PEER_MESSAGES,
+    VOTE,
+    NodeLinks,
+    Roster,
+    listen,
+)
 
 GREETING = FetchSnapshot(PEER, 0, 0)
 
@@ -78,9 +90,7 @@ def test_a_message_for_another_role_is_counted_and_dropped(node1: NodeLinks, rol
 @pytest.mark.slow
 def test_only_the_accepted_kinds_of_a_role_get_through(node1: NodeLinks, rng: random.Random) -> None:  # P11
     for role, kinds in ACCEPTED_TYPES.items():
-        unexpected = [
-            random_instance(rng, cls) for cls in CLASSES.values() if cls not in kinds and cls is not LostJournal
-        ]
+        unexpected = [random_instance(rng, cls) for cls in CLASSES.values() if cls not in kinds]
         assert node1.deliver_packet(role, *unexpected) == []
 
 
@@ -116,7 +126,7 @@ def test_a_malformed_message_is_dropped_and_the_others_of_its_packet_are_accepte
     first, last = PEER_MESSAGES[Role.ACCEPTOR][0], PEER_MESSAGES[Role.ACCEPTOR][-1]
     bad = [[9999, 1], [], 7, [1, [1, 2]], [4, [5, 2], -1, b"", 0]]
     packet = dumps([VERSION, CLUSTER, PEER, INCARNATIONS[PEER], [to_list(first), *bad, to_list(last)]])
-    assert node1.deliver(Role.ACCEPTOR, [packet]) == [first, last]
+    assert node1.deliver(Role.ACCEPTOR, [HEADER, packet]) == [first, last]
     assert node1.counts == {"messages_malformed": len(bad)}
 
 
@@ -129,12 +139,12 @@ def test_an_invalid_packet_is_counted_and_dropped(node1: NodeLinks) -> None:  # 
         [good.replace(bytes([VERSION]), bytes([VERSION + 1]), 1)],
         [b"", b""],
         [bytes(limits.PACKET_BYTES_MAX + 1)],
-        [good] * limits.PACKET_FRAMES_MAX,  # ZeroMQ adds another frame
+        [*[good] * (limits.PACKET_FRAMES_MAX - 3), HEADER, good],  # ZeroMQ adds another frame
         [encode(VOTE)],
     ]
-    assert node1.deliver(Role.LEARNER, *bad) == []
+    assert node1.deliver(Role.LEARNER, *[[HEADER, *frames] for frames in bad]) == []
     assert node1.counts == {"packets_malformed": len(bad)}
-    assert node1.deliver(Role.LEARNER, [b"", good]) == [PEER_MESSAGES[Role.LEARNER][1]], (
+    assert node1.deliver(Role.LEARNER, [b"", HEADER, good]) == [PEER_MESSAGES[Role.LEARNER][1]], (
         "frames before the packet do no harm"
     )
 
@@ -143,7 +153,7 @@ def test_one_read_returns_at_most_one_packets_worth_of_messages(
     node1: NodeLinks, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10: a small packet can hold many messages
     monkeypatch.setattr(limits, "PACKET_MESSAGES_MAX", 10)
-    packets = [[encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [Fetch(PEER, 1)] * 6)]] * 20
+    packets = [[HEADER, encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [Fetch(PEER, 1)] * 6)]] * 20
     port = node1.ports[Role.ACCEPTOR]
     sender_socket = connect_dealer(node1.context, for_role(node1.endpoints[ME], Role.ACCEPTOR))
     for packet in packets:
@@ -186,46 +196,12 @@ def test_a_packet_of_another_cluster_or_with_the_nodes_own_number_is_counted_and
     assert node1.disowned == []
 
 
-def test_a_lost_journal_message_is_accepted_only_from_members(node1: NodeLinks) -> None:
-    message = LostJournal(ME, 77)
-    for sender in (Sender(CLUSTER + 1, PEER, INCARNATIONS[PEER]), Sender(CLUSTER, 4, 44), Sender(CLUSTER, PEER, 99)):
-        assert node1.deliver_packet(Role.LEARNER, message, sender=sender) == []
-    assert node1.disowned == []
-    assert node1.deliver_packet(Role.LEARNER, message) == []
-    assert node1.disowned == [(PEER, 0)]
-
-
-def test_node_that_lost_its_journal_is_notified_and_ignored(node1: NodeLinks) -> None:
+def test_node_that_lost_its_journal_is_ignored(node1: NodeLinks) -> None:
     """Without its journal, the node has forgotten its promises."""
     for role, messages in PEER_MESSAGES.items():
-        peer_port = bind_router(node1.context, for_role(node1.endpoints[PEER], role))
-        node1.links.connect(role)
-        packets: list[list[bytes]] = []
-
-        def has_response(role: Role = role, messages: tuple[Any, ...] = messages, port: Socket = peer_port) -> bool:
-            node1.links._lost_journal_sent_at.clear()  # as if a second had passed
-            assert node1.deliver_packet(role, *messages, sender=Sender(CLUSTER, PEER, 99)) == []
-            packets.extend(receive(port))  # noqa: B023 - called in the same iteration
-            return bool(packets)  # noqa: B023
-
-        until(has_response, "the response to the unknown incarnation")
-        assert decode_peer_packet(packets[0][-1]) == (Sender(CLUSTER, ME, 11), [LostJournal(PEER, INCARNATIONS[PEER])])
-    assert node1.counts["packets_of_strangers"] >= 3
+        assert node1.deliver_packet(role, *messages, sender=Sender(CLUSTER, PEER, 99)) == []
+    assert node1.counts == {"packets_of_strangers": 3}
     assert node1.disowned == []
-
-
-def test_node_that_lost_its_journal_is_notified_at_most_once_a_second(
-    node1: NodeLinks, monkeypatch: pytest.MonkeyPatch
-) -> None:  # P10
-    now = [1000.0]
-    monkeypatch.setattr("lessor.actors.links.time", SimpleNamespace(monotonic=lambda: now[0]))
-    packet = encode_peer_packet(Sender(CLUSTER, PEER, 99), [Heartbeat(BALLOT, 1)])
-    for responses in (1, 2):
-        assert node1.deliver(Role.PROPOSER, *[[packet]] * 50) == []
-        assert node1.counts["packets_of_strangers"] == 50 * responses
-        counts = node1.links.counters.counts
-        assert counts["packets_sent"] + counts["packets_dropped"] == responses
-        now[0] += 1.0
 
 
 def test_the_incarnation_of_a_new_peer_is_remembered(node1: NodeLinks) -> None:
@@ -361,7 +337,7 @@ def test_packets_of_a_cluster_with_the_same_name_and_another_identity_are_ignore
 
     assert is_accepted(77, 77)
     assert is_accepted(77, 77, foreign_packet), "the identity counts, not what a configuration says"
-    assert is_accepted(77, 0), "a new node, or one of an older release, does not know it yet"
+    assert is_accepted(77, 0), "a new node does not know it yet"
     assert is_accepted(0, 77)
     assert is_accepted(77, 0, foreign_packet), "its directory is known, and only this node's member list has changed"
     assert node1.counts == {}
@@ -401,11 +377,19 @@ def test_packet_from_an_earlier_boot_does_not_mark_the_peer_as_seen(
 
 def test_a_packet_with_an_invalid_header_is_counted_and_dropped(node1: NodeLinks) -> None:  # P11
     packet = encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [GREETING])
-    assert node1.deliver(Role.LEARNER, [b"short", packet], [b"\xff" * 24, packet]) == []
+    assert node1.deliver(Role.LEARNER, [b"short", packet], [b"\xff" * len(HEADER), packet]) == []
     assert node1.counts == {"packets_malformed": 2}
     longer = encode_header(Header(5)) + b"of a later release"
     assert node1.deliver(Role.LEARNER, [longer, packet]) == [GREETING]
-    assert node1.deliver(Role.LEARNER, [longer[:24], packet]) == [GREETING], "only the three numbers are needed"
+
+
+@pytest.mark.parametrize("header", [[], [HEADER[:24]]])
+def test_the_sender_of_an_incomplete_header_needs_an_upgrade(
+    node1: NodeLinks, header: list[bytes], caplog: pytest.LogCaptureFixture
+) -> None:
+    packet = encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [GREETING])
+    assert node1.deliver(Role.LEARNER, [*header, packet]) == []
+    assert "upgrade that node" in caplog.text
 
 
 def test_a_greeting_is_read_even_if_its_sender_is_foreign(node1: NodeLinks) -> None:

@@ -79,22 +79,6 @@ def test_message_is_sent_to_both_the_stored_and_the_configured_address(node1: No
     assert receive_messages(stored) == receive_messages(configured) == [HEARTBEAT]
 
 
-def test_joining_node_hides_its_incarnation_until_a_member_contacts_it(node1: NodeLinks) -> None:
-    """A first-release peer that never met the current node 1 would record it, and then reject the real one."""
-    node1.links = make_links(node1.context, node1.endpoints, [], joined=True)
-    port = listen(node1, PEER, Role.LEARNER)
-
-    def advertised_incarnation() -> int:
-        until(lambda: PEER in node1.links.send_hello(Role.LEARNER), "the connection", interval=0.002)
-        frames = until(lambda: receive(port), "a hello", interval=0.002)[-1]
-        return decode_peer_packet(frames[-1])[0].incarnation
-
-    assert advertised_incarnation() == 0
-    assert node1.links.policy.bind(5)
-    assert advertised_incarnation() == node1.links.sender.incarnation
-    node1.links.close()
-
-
 def test_a_new_node_stores_its_cluster_before_it_copies_anything(node1: NodeLinks) -> None:
     node1.links = make_links(node1.context, node1.endpoints, [], joined=True)
     assert node1.links.policy.bind(5)

@@ -71,20 +71,15 @@ class PeerGate(Links):
 
     def __init__(self, node: "Node", settings: NodeSettings) -> None:
         headers = PeerState(PeerPolicy(settings, node.met))
-        super().__init__(node.identity, headers, node.met, NodeCounters(), None, {}, node.disowned)  # type: ignore[arg-type]
+        super().__init__(node.identity, headers, node.met, NodeCounters(), None, {}, None)  # type: ignore[arg-type]
         self.node = node
-
-    def send_all(self, sends: list[Send]) -> None:
-        for send in sends:
-            self.node.world.send(Flight(self.node.name, f"n{send.to.node}", send.message, send.to.role, self.sender))
 
     def enter(self, flight: Flight) -> list[Any]:
         """Return the messages in a packet that are admitted to the role."""
         assert flight.identity is not None
         sender, messages = decode_peer_packet(encode_peer_packet(flight.identity, [flight.message]))
         batch: list[Any] = []
-        self._lost_journal_sent_at.clear()  # as if a second had passed since the last response
-        if self._classify_sender(sender, Header(), flight.role) is SenderKind.MEMBER:
+        if self._classify_sender(sender, Header()) is SenderKind.MEMBER:
             self._handle_packet(sender, Header(), messages, flight.role, batch)
         else:
             self.node.world.log(
@@ -155,12 +150,6 @@ class Node:
                 peer.inboxes[Role.PROPOSER].append(PeerLost(self.number))
         for client in world.clients.values():
             client.protocol.handle_disconnect(self.name, world.now)
-
-    def disowned(self, peer: int, age_ms: int) -> None:
-        """Mirror actors/node.py when a peer knows this node by another incarnation."""
-        if self.peer_gate.policy.must_yield(age_ms):
-            self.world.log(OUTCOMES, f"{self.name} stops for good: the cluster knows it with another journal")
-            self.stop()
 
     def arrive(self, flight: Flight) -> None:
         if flight.identity is not None:

@@ -20,6 +20,7 @@ from lessor.core.gateway import ClientMessage
 from lessor.core.gateway.fair_queue import FairQueue
 from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.wire.messages import Heartbeat
+from lessor.transport.headers import Header, encode_header
 from lessor.transport.packets import BadMessage, Sender, decode_packet, encode_packet, encode_peer_packet
 from lessor.transport.sockets import iter_messages
 
@@ -160,7 +161,7 @@ class PacketFuzzer:
         self._read(receiver, kind, role, frame, messages)
 
     def _read(self, node: "Node", kind: str, role: Role, frame: bytes, original: Sequence[Any]) -> None:
-        read = node.ingress.make_reader(cast(Any, FakeSocket([b"hostile", frame])), role)
+        read = node.ingress.make_reader(cast(Any, FakeSocket([b"hostile", encode_header(Header()), frame])), role)
         self._deliver(node, kind, role, read, lambda message: kind == "flipped bits" and message not in original)
 
     def from_client(self, node: "Node", boot: int, frame: bytes) -> None:

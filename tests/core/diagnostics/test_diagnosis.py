@@ -33,6 +33,7 @@ from ...support.tiers import mostly_slow
 MIB = 1024 * 1024
 HUNG = Vitals(unresponsive=((Role.ACCEPTOR, 7),))
 EMPTY: dict[str, Any] = {"joined_as": 99, "incarnation": 99, "applied_upto": 0, "identity": 0, "epoch": 0, "leader": 0}
+EMPTY["state_version"] = versions.FIRST
 
 
 def status(node: int = 1, *, size: int = 3, unheard: tuple[int, ...] = (), **changes: Any) -> StatusResponse:
@@ -44,6 +45,7 @@ def status(node: int = 1, *, size: int = 3, unheard: tuple[int, ...] = (), **cha
     healthy = StatusResponse(
         1, node, "lessor", "0", "follower", Ballot(3, 1), 1, "", 70, 70, 1_000, 0, 0, 0, 0, counters,
         identity=77, members=members, joined_as=10 + node, incarnation=10 + node, epoch=1,
+        state_version=versions.LATEST,
     )  # fmt: skip
     changed = replace(healthy, **fields)
     return replace(changed, conditions=diagnose_node(changed, observed))
@@ -366,9 +368,9 @@ def test_totals_that_no_single_log_explains_are_a_divergence(total: str, slot: i
     assert cluster_conditions(*nodes) == [("diverged", 0)] * has_diverged
 
 
-@pytest.mark.parametrize(("slot", "term"), [(slot, term) for slot in (69, 70, 71) for term in (4, 5, 6, None)])
-def test_terms_that_do_not_rise_with_the_log_are_a_divergence(slot: int, term: int | None) -> None:
-    counters = {} if term is None else {"term_counter": term, "term_node": 1}  # an old node reports none
+@pytest.mark.parametrize(("slot", "term"), [(slot, term) for slot in (69, 70, 71) for term in (4, 5, 6)])
+def test_terms_that_do_not_rise_with_the_log_are_a_divergence(slot: int, term: int) -> None:
+    counters = {"term_counter": term, "term_node": 1}
     nodes = [status(node, term_counter=5, term_node=1) for node in (1, 2)] + [status(3, applied_upto=slot, **counters)]
     has_diverged = (term == 4 and slot >= 70) or (term == 6 and slot <= 70)
     assert cluster_conditions(*nodes) == [("diverged", 0)] * has_diverged

@@ -73,7 +73,6 @@ PINNED = """
 12 Fetched node votes truncated_upto
 13 FetchSnapshot node slot offset
 14 SnapshotChunk node slot offset total data
-15 LostJournal node incarnation
 16 SupportedVersion node version
 17 JournalPosition boot commits
 18 PositionQuery node boot

@@ -44,15 +44,14 @@ class PeerPolicyMonitor:
         """Intercept the peer policy's verdict for each packet that a role reads."""
         decide, node = links._classify_sender, self.node
 
-        def judge(sender: Sender, header: Header, *args: Any) -> SenderKind:
+        def judge(sender: Sender, header: Header) -> SenderKind:
             packet = self.arrived[role].popleft()
-            packet.verdict = decide(sender, header, *args)
+            packet.verdict = decide(sender, header)
             accepted = packet.verdict is SenderKind.MEMBER
             packet.stale = accepted and links.headers.is_stale((sender.node, sender.incarnation), header.journal.boot)
             contract, membership = node.world.contract, links.policy.membership
             is_member = packet.sender in node.world.member_changes.epochs[membership.epoch]
-            # a node that joins hides its incarnation until it is called
-            if contract is not None and membership.is_voter and sender.incarnation and accepted != is_member:
+            if contract is not None and membership.is_voter and accepted != is_member:
                 action = f"takes node {sender.node} for a member" if accepted else f"refuses node {sender.node}"
                 raise contract.fail(
                     f"the {role.name.lower()} of node {node.number} {action} in epoch {membership.epoch}"

@@ -29,7 +29,7 @@ from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.peer_policy import PeerPolicy
 from lessor.core.paxos.proposer import Proposer
 from lessor.core.paxos.rollback import RollbackCheckingAcceptor
-from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, LostJournal, Membership, PeerLost, Tick
+from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, Membership, PeerLost, Tick
 from lessor.core.wire.requests import Redirect
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.failures import StorageFailed
@@ -428,8 +428,6 @@ class ShellNode(Node):
             assert socket.address is not None
             host, role = socket.address
             _, messages = decode_peer_packet(frames[-1])
-            # exchanged between links; cores neither send nor receive these
-            messages = [message for message in messages if not isinstance(message, LostJournal)]
             other, transmit = world.hosts.get(endpoint(host)), _discard
             if other is not None and role not in self.blocked_outbound:
                 packet = (role, self, frames, messages)
