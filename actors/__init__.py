@@ -1,33 +1,36 @@
-"""A running node: five actors, one for each role, and the code that starts, connects and watches them.
-
-This package makes none of the protocol's decisions. Each role has a core in `core/`, which is a deterministic function
-from a message to a list of writes and sends. The role's actor here is called its shell. It owns the role's sockets and
-files, feeds the core, and carries out what the core returns. Because of this split, the simulator can run the same
-cores without a network or a disk.
+"""A running node: five Pykka actors, which talk to other processes in CBOR over ZeroMQ, and store data in SQLite.
 
 The nodes agree on a log, whose numbered positions are called slots. Each slot holds one entry, which is usually a batch
 of the clients' commands.
 
-The five roles
---------------
+The five actors
+---------------
 
-Every node runs all five roles, whether or not it is the leader.
+Every node runs one actor for each of five roles, whether or not it is the leader.
 
-- The gateway (`gateway.py`, with the core `core/gateway/gateway.py`) owns the client port. On the leader, it admits
+- `GatewayActor` (`gateway.py`, with the core `core/gateway/gateway.py`) owns the client port. On the leader, it admits
   requests and returns their responses. On any other node, it redirects clients to the leader.
-- The proposer (`proposer.py`, `core/paxos/proposer.py`) runs elections. On the leader, it puts commands into batches,
-  stamps each batch with the time, and proposes it for the next slot of the log. It stores nothing.
-- The acceptor (`acceptor.py`, `core/paxos/acceptor.py`) votes on proposals. It owns the journal, which keeps its
-  promises and votes across a crash.
-- The learner (`learner.py`, `core/paxos/learner.py`) finds out which entries were chosen, and applies them in order to
-  the lease state. It owns the lease tables, where that state is saved, and publishes the event feed.
-- The expiry timer (`expiry_timer.py`, `core/expiry_timer.py`) asks the leader's proposer for a batch shortly after each
-  deadline. A lease expires only when a batch is applied, so an idle cluster needs this trigger.
+- `ProposerActor` (`proposer.py`, `core/paxos/proposer.py`) runs elections. On the leader, it puts commands into
+  batches, stamps each batch with the time, and proposes it for the next slot of the log. It stores nothing.
+- `AcceptorActor` (`acceptor.py`, `core/paxos/acceptor.py`) votes on proposals. It owns the journal, `journal.db`, which
+  keeps its promises and votes across a crash.
+- `LearnerActor` (`learner.py`, `core/paxos/learner.py`) finds out which entries were chosen, and applies them in order
+  to the lease state. It saves that state in the lease tables, `leases.db`, and publishes the event feed.
+- `ExpiryTimerActor` (`expiry_timer.py`, `core/expiry_timer.py`) asks the leader's proposer for a batch shortly after
+  each deadline. A lease expires only when a batch is applied, so an idle cluster needs this trigger.
+
+Within a node, the actors pass Python objects with Pykka's `tell`. A message for a client or another node is encoded as
+CBOR (`core/wire/`), and sent through a ZeroMQ socket (`transport/`). The journal and the lease tables are SQLite
+databases (`storage/`), unless `--store` names another kind.
+
+The actors make none of the protocol's decisions. Each has a core in `core/`, which is a deterministic function from a
+message to a list of writes and sends. The actor owns the sockets and files, feeds its core, and carries out what the
+core returns. Because of this split, the simulator can run the same cores without a network or a disk.
 
 The path of one lock
 --------------------
 
-DEALER and ROUTER are ZeroMQ's sockets between processes, and `tell` is Pykka's message between the actors of one node.
+DEALER and ROUTER are kinds of ZeroMQ socket.
 
     client ──DEALER──▶ gateway ──tell──▶ proposer ──tell────▶ own acceptor    (journal, fsync) ─tell───┐
                                               └──DEALER──▶ peers' acceptors   (journal, fsync) ─DEALER─┤
@@ -54,7 +57,7 @@ rest. Followers apply the same entry once the leader tells them that it is chose
 How a role runs
 ---------------
 
-Read `Shell.on_receive` in `base.py` first, and then the five shells in the order above. In each turn, a shell:
+Read `RoleActor.on_receive` in `base.py` first, and then the five actors in the order above. In each turn, an actor:
 
 1. Steps its core through the pending messages.
 2. Steps the core with a `Tick` that carries the time and randomness. The clock is read after the messages have arrived,
@@ -62,11 +65,11 @@ Read `Shell.on_receive` in `base.py` first, and then the five shells in the orde
 3. Commits all writes in one transaction.
 4. Sends the messages, whose writes are now durable (P2 in docs/reference/guarantees.md).
 
-Four more modules explain how messages reach a shell, and how the shells become a node:
+Four more modules explain how messages reach an actor, and how the actors become a node:
 
 - `inbox.py` collects a role's messages, from other roles and from its sockets, for its next turn.
 - `loop.py` gives the roles their turns on one thread. If a turn blocks, as on a hung disk, the other roles move on to a
-  new thread.
+  new thread. `loop_actor.py` fits a Pykka actor into that loop, and is the only user of Pykka's private hooks.
 - `links.py` delivers a message to the node and role that a core has addressed: with Pykka's `tell` on the same node,
   and as a ZeroMQ packet to any other. It also validates the packets that arrive from peers.
 - `node.py` opens the data directory, binds the ports, and starts the roles. The learner starts first, because other

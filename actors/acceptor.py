@@ -1,4 +1,4 @@
-"""The acceptor's shell, which commits each batch to the journal in a single transaction."""
+"""The acceptor's actor, which commits each batch to the journal in a single transaction."""
 
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -18,7 +18,7 @@ from ..storage.directory import DATABASE_FILES, DataDirectory
 from ..storage.journal import Journal
 from ..storage.sidecars import locate, wal_path
 from ..transport.sockets import Socket
-from .base import SavedState, Shell, Supervisor
+from .base import RoleActor, SavedState, Supervisor
 from .inbox import Batch
 from .links import Links
 
@@ -33,7 +33,7 @@ LATENCY_WINDOW = 16
 """The reported commit latency is the median of this many recent commits, which filters out one-off spikes."""
 
 
-class AcceptorShell(Shell):
+class AcceptorActor(RoleActor):
     """Owns the journal."""
 
     role_name = "acceptor"
@@ -68,7 +68,7 @@ class AcceptorShell(Shell):
         self.journal = self.directory.open_journal()
         state = self.journal.reconcile(self.journal.load(), self.applied_upto, self.snapshot_upto)
         self.stored_upto = max(self.applied_upto, state.truncated_upto, *(vote.slot for vote in state.votes))
-        headers, policy = self.links.headers, self.links.policy
+        headers, policy = self.links.peer_state, self.links.policy
         load_peer_positions(headers, state.peer_positions, self.membership, state.promised, policy.incarnation_of)
         self.core = RollbackCheckingAcceptor(
             self.links.sender.node,
@@ -126,7 +126,7 @@ class AcceptorShell(Shell):
         """
         assert self.journal is not None
         self.journal.probe()
-        self.links.headers.unreachable = self.links.find_unreachable()
+        self.links.peer_state.unreachable = self.links.find_unreachable()
         if self._recent_commits_us:
             self.links.counters.set("journal_commit_us", median_low(self._recent_commits_us))
         with suppress(OSError):  # only SQLite has a WAL file

@@ -1,22 +1,9 @@
-"""The imperative shell around a role's I/O-free core: step through a batch of messages, commit once, then send.
+"""What the five actors share: each steps its I/O-free core through a batch of messages, commits once, then sends.
 
 This is the one place that ensures that nothing is sent until the writes it depends on are durable
 (P2 in docs/reference/guarantees.md).
-
-Sharing one loop relies on these internals of Pykka. Check them before allowing another version:
-
-- `_create_actor_inbox`: overridden to return our inbox, which provides only `put`, `get` and `empty`.
-- `_start_actor_loop`: overridden to join the shared loop instead of starting a thread.
-- `_actor_loop_setup`: called once, and runs `on_start`.
-- `_actor_loop_running`: called for every turn. It keeps no state between calls, and returns once the actor has
-  stopped.
-- `_actor_loop_teardown`: called once, and drains the inbox with `empty` and `get`.
-- Where `inbox.get()` is called: outside the `try` block in `_actor_loop_running`, so that `get` can end a turn by
-  raising `TurnEnded`.
-- Envelopes: they have `message` and `reply_to`, and control messages are defined in `pykka.messages`.
 """
 
-import logging
 import os
 import sys
 import threading
@@ -24,7 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
-from typing import Any, NamedTuple, Protocol, cast
+from typing import Any, NamedTuple, Protocol
 
 import pykka
 
@@ -34,11 +21,10 @@ from ..core.wire.messages import Membership, Summary, Tick
 from ..platforms.clock import now_ms
 from ..transport.ingress.guard import IngressGuard
 from ..transport.sockets import Socket
-from .inbox import Batch, Inbox, TurnEnded
+from .inbox import Batch
 from .links import Links
 from .loop import Loop
-
-log = logging.getLogger("lessor.actors.shell")
+from .loop_actor import LoopActor
 
 
 class SavedState(NamedTuple):
@@ -113,55 +99,23 @@ class Supervisor:
             self._on_fatal(role, error)
 
 
-class Shell(pykka.ThreadingActor):
+class RoleActor(LoopActor):
     """The actor for one role. Subclasses build the core, write to disk and read from sockets."""
 
     core: Core  # built by `set_up`
     role_name = "role"
-    turn_order = 0
-    """The role's position in each pass of the loop. The order lets a single pass carry a response from the learner to
-    the client, and a request from the client to the journal."""
     sheds_load = False
     """Whether the core needs `Tick.busy_ms`."""
 
     def __init__(self, supervisor: Supervisor, links: Links) -> None:
-        super().__init__()
-        self.inbox = cast(Inbox, self.actor_inbox)
-        self.inbox.scheduler = supervisor.loop
+        super().__init__(supervisor.loop, supervisor.register_role())
         self.supervisor = supervisor
         self.links = links
         # An application that embeds the node may have seeded the global generator, and rely on its sequence.
         self.rng = Random(os.urandom(16))  # noqa: S311 - for jitter and IDs, not for secrets
         self._work_clock = supervisor.loop.work_clock
         self._guards: list[IngressGuard] = []
-        self._stop_event = supervisor.register_role()
         self._is_consistent = True  # False while a batch is being handled, and stays False if handling fails
-
-    @staticmethod
-    def _create_actor_inbox() -> Any:  # Pykka's inbox type is private
-        return Inbox()
-
-    def _start_actor_loop(self) -> None:
-        try:
-            self.supervisor.loop.add(self)
-        except BaseException:
-            self._stop_event.set()  # the role never ran, so the node must not wait for it
-            raise
-
-    def start_up(self) -> bool:
-        """Run Pykka's startup and the first turn. Return whether the actor is running."""
-        self._actor_loop_setup()
-        return self.take_turn()
-
-    def take_turn(self) -> bool:
-        """Run Pykka's loop until the inbox ends the turn. Return whether the actor is still running."""
-        try:
-            self._actor_loop_running()
-        except TurnEnded:
-            return True
-        self.inbox.close()
-        self._actor_loop_teardown()
-        return False
 
     def add_guard(self, port: Socket) -> IngressGuard:
         """Guard a bound port for the lifetime of the role."""
@@ -207,8 +161,8 @@ class Shell(pykka.ThreadingActor):
     def tear_down(self) -> None:
         """Close the role's files and ports."""
 
-    def report_to(self, callback: "Callable[[Shell], None]") -> None:
-        """Respond to a liveness probe. Other threads may read individual attributes of the shell and its core."""
+    def report_to(self, callback: "Callable[[RoleActor], None]") -> None:
+        """Respond to a liveness probe. Other threads may read individual attributes of the actor and its core."""
         callback(self)
 
     # --- Pykka's hooks -----------------------------------------------------------------------------------------------

@@ -1,10 +1,10 @@
-"""The expiry timer's shell. It wakes up at the next deadline and asks the proposer to propose a batch."""
+"""The expiry timer's actor. It wakes up at the next deadline and asks the proposer to propose a batch."""
 
 from ..core.expiry_timer import ExpiryTimer
-from .base import Shell
+from .base import RoleActor
 
 
-class ExpiryTimerShell(Shell):
+class ExpiryTimerActor(RoleActor):
     role_name = "expiry timer"
     turn_order = 5
 

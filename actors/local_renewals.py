@@ -16,9 +16,9 @@ from ..core.state.machine import StateMachine
 from ..core.state.overdue import HeldLease, OverdueLeases, list_held, measure_promises
 from ..transport.local import kept_leases
 from ..transport.local.kernel_clock import KernelClock
-from .base import Shell
-from .gateway import GatewayShell
-from .learner import LearnerShell
+from .base import RoleActor
+from .gateway import GatewayActor
+from .learner import LearnerActor
 from .node import Node
 
 T = TypeVar("T")
@@ -106,15 +106,15 @@ class LocalRenewals:
             self._is_published = True
 
     def _read_state(self, read: Callable[[StateMachine], T]) -> T:
-        def call(shell: Shell) -> T:
-            assert isinstance(shell, LearnerShell)
-            return read(shell.core.state)
+        def call(actor: RoleActor) -> T:
+            assert isinstance(actor, LearnerActor)
+            return read(actor.core.state)
 
         return self._ask(Role.LEARNER, call)
 
-    def _ask(self, role: Role, question: Callable[[Shell], T]) -> T:
+    def _ask(self, role: Role, question: Callable[[RoleActor], T]) -> T:
         answers: SimpleQueue[T] = SimpleQueue()
-        self._node.request_report(role, lambda shell: answers.put(question(shell)))
+        self._node.request_report(role, lambda actor: answers.put(question(actor)))
         while not self._stopping.is_set():
             with suppress(Empty):
                 return answers.get(timeout=INTERVAL_S)
@@ -125,5 +125,5 @@ class LocalRenewals:
             raise _Stopped
 
 
-def _has_applied_reports(shell: Shell) -> bool:
-    return isinstance(shell, GatewayShell) and shell.core.has_applied_reports
+def _has_applied_reports(actor: RoleActor) -> bool:
+    return isinstance(actor, GatewayActor) and actor.core.has_applied_reports

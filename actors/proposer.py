@@ -1,4 +1,4 @@
-"""The proposer's shell. It also monitors connections to other proposers, since a disconnect suggests a dead leader."""
+"""The proposer's actor. It also monitors connections to other proposers, since a disconnect suggests a dead leader."""
 
 import logging
 from collections.abc import Callable
@@ -13,7 +13,7 @@ from ..core.paxos.proposer import Proposer
 from ..core.wire.messages import Alive, Leadership, LivenessCheck, PeerLost
 from ..platforms.clock import now_ms
 from ..transport.sockets import HANDSHAKE_FAILURE_EVENTS, Socket, close_monitor, read_events
-from .base import SavedState, Shell, Supervisor
+from .base import RoleActor, SavedState, Supervisor
 from .inbox import Batch
 from .links import Links, RemoteRef
 
@@ -32,7 +32,7 @@ OWN_PROBE_INTERVALS_MS = (100, 2_000)
 NEVER_MS = 3_600_000
 
 
-class ProposerShell(Shell):
+class ProposerActor(RoleActor):
     """Owns the proposer's port. It has no storage, because the local acceptor persists its promises."""
 
     role_name = "proposer"
@@ -118,7 +118,7 @@ class ProposerShell(Shell):
     def on_receive(self, batch: Batch) -> None:
         """Handle a batch. Periodically send hellos to the peers and log any problems with them."""
         super().on_receive(batch)
-        now, is_waiting = now_ms(), self.links.headers.bootstrapper.can_bootstrap
+        now, is_waiting = now_ms(), self.links.peer_state.bootstrapper.can_bootstrap
         if now >= self._next_hello_ms:
             self._next_hello_ms = now + (HELLO_INTERVAL_WAITING_MS if is_waiting else HELLO_INTERVAL_MS)
             connected = self.links.send_hello(Role.PROPOSER)
@@ -126,8 +126,8 @@ class ProposerShell(Shell):
             for line in self.links.peers.check(now, connected):
                 if policy.membership.is_voter or policy.is_joining:  # a removed node is expected to be ignored
                     log.warning("%s", line)
-            self.links.headers.boots.check(self.links.headers.is_stale)
-            self.links.headers.recently_seen = self.links.peers.get_recently_seen()
+            self.links.peer_state.boots.check(self.links.peer_state.is_stale)
+            self.links.peer_state.recently_seen = self.links.peers.get_recently_seen()
         if is_waiting:
             self.inbox.wake_at_ms = min(self.core.wake_at_ms, self._next_hello_ms)
         self._update_monitors()

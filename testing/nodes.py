@@ -7,7 +7,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from ..actors.base import Shell
+from ..actors.base import RoleActor
 from ..actors.inbox import Batch
 from ..actors.node import Node, NodeConfig
 from ..client.runtime.interpreter import build_command
@@ -41,7 +41,7 @@ class RunState:
         self._running.set()
 
 
-class _Stoppable(Shell):
+class _Stoppable(RoleActor):
     """A mixin that makes a role check its node's `RunState` before every step, commit and send."""
 
     state: RunState
@@ -72,8 +72,8 @@ class StoppableNode(Node):
         self.state = RunState()
         super().__init__(config)
 
-    def _launch(self, role: Role, shell: Any, *args: Any, **kwargs: Any) -> Any:
-        stoppable = type(shell.__name__, (_Stoppable, shell), {"state": self.state})
+    def _launch(self, role: Role, actor: Any, *args: Any, **kwargs: Any) -> Any:
+        stoppable = type(actor.__name__, (_Stoppable, actor), {"state": self.state})
         return super()._launch(role, stoppable, *args, **kwargs)
 
 

@@ -18,9 +18,9 @@ from ...core.histogram import Histogram
 from ...core.state.history.statistics import Statistics
 from ...core.wire.messages import Summary
 from ...core.wire.requests import Condition
-from ..acceptor import AcceptorShell
-from ..gateway import GatewayShell
-from ..learner import LearnerShell
+from ..acceptor import AcceptorActor
+from ..gateway import GatewayActor
+from ..learner import LearnerActor
 from ..links import NodeCounters
 
 GAUGES: Final = {
@@ -86,9 +86,9 @@ class Metrics(Collector):
         ready = not any(map(prevents_readiness, conditions))
         yield _gauge("ready", "Whether the node is ready according to /readyz: 1 or 0.", ready)
         yield _condition_gauge(conditions)
-        gateway: GatewayShell = self._roles[Role.GATEWAY]
-        acceptor: AcceptorShell = self._roles[Role.ACCEPTOR]
-        learner: LearnerShell = self._roles[Role.LEARNER]
+        gateway: GatewayActor = self._roles[Role.GATEWAY]
+        acceptor: AcceptorActor = self._roles[Role.ACCEPTOR]
+        learner: LearnerActor = self._roles[Role.LEARNER]
         summary = gateway.core.summary
         members = gateway.links.policy.membership.nodes
         yield _gauge("members", "Number of cluster members that the node knows of.", len(members))

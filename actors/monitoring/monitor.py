@@ -10,11 +10,11 @@ from ...core.diagnostics.diagnosis import Vitals, diagnose_starting, diagnose_un
 from ...core.diagnostics.health import LIVENESS_TIMEOUT_S, HealthTracker, ReplicationProgress
 from ...core.effects import Role
 from ...core.wire.requests import Condition
-from ..base import Shell
-from ..gateway import GatewayShell
-from ..learner import LearnerShell
+from ..base import RoleActor
+from ..gateway import GatewayActor
+from ..learner import LearnerActor
 from ..node import Node
-from ..proposer import ProposerShell
+from ..proposer import ProposerActor
 from .page import Page
 
 if TYPE_CHECKING:  # they are slow to import, and many nodes have no monitoring port
@@ -47,19 +47,19 @@ class Monitor:
 
     def conditions(self) -> tuple[Condition, ...]:
         """Return the same conditions that the node's status reports."""
-        gateway: GatewayShell | None = self._roles.get(Role.GATEWAY)
+        gateway: GatewayActor | None = self._roles.get(Role.GATEWAY)
         return (diagnose_starting(self._health.node),) if gateway is None else gateway.conditions()
 
     def hung_roles(self, seconds: int) -> list[Condition]:
         """Return a condition for each role that has been unresponsive for at least `seconds`."""
         return list(diagnose_unresponsive(self._health.node, self._health.unresponsive_roles(seconds)))
 
-    def _make_probe(self, role: Role) -> Callable[[Shell], None]:
-        def probe(shell: Shell) -> None:  # runs in the role's turn, where an exception would stop the node
-            if isinstance(shell, GatewayShell):
-                shell.vitals = self._get_vitals
-                shell.refresh_status()
-            self._roles[role] = shell
+    def _make_probe(self, role: Role) -> Callable[[RoleActor], None]:
+        def probe(actor: RoleActor) -> None:  # runs in the role's turn, where an exception would stop the node
+            if isinstance(actor, GatewayActor):
+                actor.vitals = self._get_vitals
+                actor.refresh_status()
+            self._roles[role] = actor
             self._health.record_response(role)
 
         return probe
@@ -68,11 +68,11 @@ class Monitor:
         return self._health.vitals(self._get_progress())
 
     def _get_progress(self) -> ReplicationProgress | None:
-        gateway: GatewayShell | None = self._roles.get(Role.GATEWAY)
-        learner: LearnerShell | None = self._roles.get(Role.LEARNER)
+        gateway: GatewayActor | None = self._roles.get(Role.GATEWAY)
+        learner: LearnerActor | None = self._roles.get(Role.LEARNER)
         if gateway is None or learner is None:
             return None
-        proposer: ProposerShell | None = self._roles.get(Role.PROPOSER)
+        proposer: ProposerActor | None = self._roles.get(Role.PROPOSER)
         skipped_ms = 0 if proposer is None else proposer.core.counters.skipped_ms
         header = learner.core.state.header
         return ReplicationProgress(
@@ -97,7 +97,7 @@ class Monitor:
         Only a hung role fails a leader, since it may have been deposed without noticing. Whatever else is wrong with
         it, no other node could serve its clients.
         """
-        gateway: GatewayShell | None = self._roles.get(Role.GATEWAY)
+        gateway: GatewayActor | None = self._roles.get(Role.GATEWAY)
         if gateway is None or not gateway.core.is_leader:
             return Page(b"not leader\n", HTTPStatus.SERVICE_UNAVAILABLE)
         hung = [condition for condition in self.conditions() if condition.name == ConditionKind.ROLE_UNRESPONSIVE]

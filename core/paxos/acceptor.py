@@ -2,7 +2,7 @@
 
 Invariants:
 - Its promise never decreases, and it never accepts a ballot lower than the one it has promised.
-- It responds only after its promise or vote is durable: the shell commits the writes before sending.
+- It responds only after its promise or vote is durable: the actor commits the writes before sending.
 - It votes only for ballots in the membership epoch of the saved lease state, and only if its node is a member in that
   epoch.
 - Once the local learner has applied a slot, the vote in that slot holds the chosen value, so it can be served to peers

@@ -189,7 +189,7 @@ class RollbackCheckingAcceptor(Acceptor):
         self.peer_journals = peers
         self.version = version
         self.is_checking = False  # whether voting is suspended until the peers report this journal's position
-        self.connected: Sequence[int] = ()  # connected peers; set by the shell before each batch while checking
+        self.connected: Sequence[int] = ()  # connected peers; set by the actor before each batch while checking
         self._recovered = False  # before recovery, membership changes come from the saved state
         self._counts_commits = False
         self._pending_peers = tuple([member for member in self.members if member != self.node])

@@ -93,9 +93,9 @@ class Roster(dict[int, int]):
 def make_links(context: Context, endpoints: dict[int, str], disowned: list[Any], *, joined: bool = False) -> Links:
     """Return the links of node 1, in a cluster whose state has not recorded the members yet."""
     roster = Roster({} if joined else INCARNATIONS)
-    headers = PeerState(PeerPolicy(NodeSettings(ME, "test", "0", endpoints, incarnation=11, joined=joined), roster))
+    peer_state = PeerState(PeerPolicy(NodeSettings(ME, "test", "0", endpoints, incarnation=11, joined=joined), roster))
     return Links(
-        Sender(CLUSTER, ME, 11), headers, roster, NodeCounters(), context, {}, lambda *args: disowned.append(args)
+        Sender(CLUSTER, ME, 11), peer_state, roster, NodeCounters(), context, {}, lambda *args: disowned.append(args)
     )
 
 

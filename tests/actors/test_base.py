@@ -10,7 +10,7 @@ import pykka
 import pytest
 
 from lessor.actors import work_clock
-from lessor.actors.base import Shell, Supervisor
+from lessor.actors.base import RoleActor, Supervisor
 from lessor.actors.links import LocalRef
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.wire.messages import Tick
@@ -84,7 +84,7 @@ class FakeLinks:
         self.recorder.record("links closed")
 
 
-class FakeActor(Shell):
+class FakeActor(RoleActor):
     role_name = "fake"
     sheds_load = True
 
@@ -222,7 +222,7 @@ def test_messages_without_writes_need_no_commit_and_writes_without_messages_are_
 def test_commit_fails_for_a_role_without_storage(harness: Harness) -> None:
     actor = FakeActor(harness.supervisor, harness.recorder)
     with pytest.raises(NotImplementedError, match="fake has no storage"):
-        Shell.commit(actor, ["a write"])
+        RoleActor.commit(actor, ["a write"])
     actor.inbox.close()
 
 

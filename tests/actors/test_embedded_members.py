@@ -23,9 +23,9 @@ import pytest
 
 import lessor
 from lessor.actors import node as node_module
-from lessor.actors.acceptor import AcceptorShell
+from lessor.actors.acceptor import AcceptorActor
 from lessor.actors.arguments import reword, validate_members
-from lessor.actors.learner import LearnerShell
+from lessor.actors.learner import LearnerActor
 from lessor.actors.monitoring import watchdog
 from lessor.core.effects import Role
 from lessor.core.endpoints import parse
@@ -349,7 +349,7 @@ def test_no_thread_or_port_outlives_a_failure_even_if_the_callback_raises(
 def test_a_member_that_lost_its_directory_fails_while_the_others_carry_on(members: Members) -> None:  # P1
     nodes = members.start_all()
     token = lock_once(members.endpoints)
-    until(lambda: all(node._node._headers.policy.incarnation_of(3) for node in nodes.values()), "node 3 is known")
+    until(lambda: all(node._node._peer_state.policy.incarnation_of(3) for node in nodes.values()), "node 3 is known")
     nodes[3].stop()
     shutil.rmtree(members.root / "3")
     with pytest.raises(lessor.ForeignDatabase, match=r"join=True.*`lessor member replace 3`"):  # noqa: PT012 - a peer may object during startup or afterwards
@@ -397,7 +397,7 @@ def test_a_hung_node_is_cut_off_and_keeps_its_directory_until_the_role_returns(
     assert members.failures.empty()
 
 
-@pytest.mark.parametrize("shell", [LearnerShell, AcceptorShell])
+@pytest.mark.parametrize("shell", [LearnerActor, AcceptorActor])
 def test_a_hang_during_startup_is_raised(
     members: Members, unblock: threading.Event, monkeypatch: pytest.MonkeyPatch, shell: Any
 ) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from lessor.actors.base import Supervisor
-from lessor.actors.gateway import GatewayShell
+from lessor.actors.gateway import GatewayActor
 from lessor.core import limits
 from lessor.core.gateway import ClientMessage
 from lessor.core.wire.codec import INT_MAX, dumps, to_list
@@ -141,7 +141,7 @@ def shell(context, monkeypatch):
     endpoints = free_endpoints(1)
     port = bind_router(context, endpoints[1])
     links = make_links(context, endpoints, [])
-    shell = GatewayShell(
+    shell = GatewayActor(
         Supervisor(lambda *_: None), links, port, links.policy.membership, Summary(0, 0, 0, 0, 0, 0, 0)
     )
     shell.set_up()

@@ -10,7 +10,7 @@ import pytest
 
 import lessor
 from lessor.actors.inbox import Batch
-from lessor.actors.learner import LearnerShell
+from lessor.actors.learner import LearnerActor
 from lessor.core import limits
 from lessor.core.effects import Effects
 from lessor.core.paxos.copy_progress import NOT_COPYING
@@ -23,7 +23,7 @@ from ..support.timeouts import TEST_CLOSE_TIMEOUT_S
 
 def test_a_warning_of_the_core_is_counted_once() -> None:
     warnings: list[tuple[str, str]] = []
-    shell: Any = LearnerShell.__new__(LearnerShell)
+    shell: Any = LearnerActor.__new__(LearnerActor)
     shell.core = SimpleNamespace(
         applied_upto=0,
         state=StateMachine(),

@@ -357,7 +357,7 @@ def test_messages_from_an_earlier_boot_are_dropped_except_position_queries(node1
     assert deliver(6, fetch) == [fetch]
     assert deliver(5, fetch, compare) == [InboundPositionQuery(PEER, INCARNATIONS[PEER], 5)]
     assert deliver(7, fetch) == [fetch]
-    assert node1.links.headers.positions((PEER, INCARNATIONS[PEER])) == (
+    assert node1.links.peer_state.positions((PEER, INCARNATIONS[PEER])) == (
         JournalPosition(6 * RANDOM_RANGE, 9),
         JournalPosition(7 * RANDOM_RANGE, 9),
     )

@@ -59,7 +59,7 @@ def test_addresses_that_keep_changing_do_not_accumulate(node1: NodeLinks, monkey
         return remotes[-1]
 
     monkeypatch.setattr("lessor.actors.links.RemoteRef", connect)
-    links, hello = node1.links, node1.links.headers.bootstrapper.hello(PEER, 0)
+    links, hello = node1.links, node1.links.peer_state.bootstrapper.hello(PEER, 0)
     links.policy.bind(99)
     for number in range(200):
         origin = Origin(4, 44, 99, epoch=1, addresses=(f"tcp://127.0.0.1:{10 * number + 10}",))

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 import lessor
-from lessor.actors.expiry_timer import ExpiryTimerShell
+from lessor.actors.expiry_timer import ExpiryTimerActor
 from lessor.actors.monitoring.metrics import COUNTERS, GAUGES, REJECTION_COUNTERS
 from lessor.actors.monitoring.monitor import Monitor
 from lessor.actors.node import Node
@@ -87,7 +87,7 @@ def test_a_node_is_alive_before_it_starts_and_ready_once_it_follows_a_leader(nod
 @pytest.mark.slow
 def test_a_hanging_role_is_reported_by_name(ready_node: tuple[Node, Monitor], monkeypatch: pytest.MonkeyPatch) -> None:
     _, monitor = ready_node
-    monkeypatch.setattr(ExpiryTimerShell, "report_to", lambda self, reader: None)
+    monkeypatch.setattr(ExpiryTimerActor, "report_to", lambda self, reader: None)
     for _ in range(LIVENESS_TIMEOUT_S + 1):
         monitor.poll()
     assert "the expiry timer of node 1 has not responded for " in get_page(monitor, "live")[1]

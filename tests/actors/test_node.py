@@ -15,7 +15,7 @@ import pytest
 
 import lessor
 from lessor.actors.embedded import Embedded
-from lessor.actors.expiry_timer import ExpiryTimerShell
+from lessor.actors.expiry_timer import ExpiryTimerActor
 from lessor.actors.node import Node, NodeConfig
 from lessor.core import limits
 from lessor.core.effects import Role
@@ -276,7 +276,7 @@ def test_an_error_while_other_roles_start_is_the_one_reported(tmp_path: Path, mo
     def broken(*_: Any) -> None:
         raise RuntimeError("out of time")
 
-    monkeypatch.setattr(ExpiryTimerShell, "on_receive", broken)
+    monkeypatch.setattr(ExpiryTimerActor, "on_receive", broken)
     for attempt in range(5):
         endpoints = free_endpoints(3)
         node = Node(NodeConfig(1, endpoints, tmp_path / str(attempt)))
@@ -357,7 +357,7 @@ def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
     leader = cluster.leader()
     survivor, follower = sorted(set(cluster.endpoints) - {leader})
     lost, absent = (follower, leader) if victim == "a follower" else (leader, follower)
-    policy = cluster.running[survivor]._headers.policy
+    policy = cluster.running[survivor]._peer_state.policy
     until(lambda: policy.incarnation_of(lost), "the survivor to record the victim's incarnation")
     cluster.stop(follower, leader)  # in this order, so that no other leader is elected meanwhile
     shutil.rmtree(cluster.data(lost))

@@ -18,7 +18,8 @@ ClusterFactory = Callable[[int], Nodes]
 def is_initialized(cluster: Nodes) -> Callable[[], bool]:
     """Return a predicate: every running node knows its cluster ID and tracks its journal position."""
     return lambda: all(
-        node._headers.get_journal_position().boot and node._headers.policy.cluster for node in cluster.running.values()
+        node._peer_state.get_journal_position().boot and node._peer_state.policy.cluster
+        for node in cluster.running.values()
     )
 
 

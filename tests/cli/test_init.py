@@ -9,7 +9,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 import lessor
-from lessor.actors.learner import LearnerShell
+from lessor.actors.learner import LearnerActor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.client.ops.status import change_member, query_status
@@ -236,14 +236,14 @@ def test_an_empty_node_is_no_follower_and_no_spare(deployment, run, caplog, monk
 @contextmanager
 def stalled_learner():
     """Make a learner that starts in this block load its data, but take no turn until the block ends."""
-    start_up, resume = LearnerShell.start_up, threading.Event()
+    start_up, resume = LearnerActor.start_up, threading.Event()
 
     def start_up_and_stall(shell):
         is_running = start_up(shell)
         resume.wait()
         return is_running
 
-    with patch.object(LearnerShell, "start_up", start_up_and_stall):
+    with patch.object(LearnerActor, "start_up", start_up_and_stall):
         try:
             yield
         finally:

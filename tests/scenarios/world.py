@@ -70,8 +70,8 @@ class PeerGate(Links):
     """The production admission check for peer messages, without sockets."""
 
     def __init__(self, node: "Node", settings: NodeSettings) -> None:
-        headers = PeerState(PeerPolicy(settings, node.met))
-        super().__init__(node.identity, headers, node.met, NodeCounters(), None, {}, None)  # type: ignore[arg-type]
+        peer_state = PeerState(PeerPolicy(settings, node.met))
+        super().__init__(node.identity, peer_state, node.met, NodeCounters(), None, {}, None)  # type: ignore[arg-type]
         self.node = node
 
     def enter(self, flight: Flight) -> list[Any]:

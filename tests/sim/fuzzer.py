@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import zmq
 
-from lessor.actors.gateway import GatewayShell
+from lessor.actors.gateway import GatewayActor
 from lessor.actors.links import Links, NodeCounters
 from lessor.actors.peer_state import PeerState
 from lessor.core.effects import ClientConnection, Role, Send
@@ -77,10 +77,10 @@ class PeerIngress(Links):
         settings = NodeSettings(
             node, "sim", "0", {member: f"tcp://n{member}:7411" for member in members}, incarnation=node
         )
-        headers = PeerState(PeerPolicy(settings, {member: member for member in members}))
+        peer_state = PeerState(PeerPolicy(settings, {member: member for member in members}))
         sender = Sender(CLUSTER, node, node)
         super().__init__(
-            sender, headers, unused, QuietCounters(), unused, {}, lambda peer, _: self.reported_peers.append(peer)
+            sender, peer_state, unused, QuietCounters(), unused, {}, lambda peer, _: self.reported_peers.append(peer)
         )
 
     def send_all(self, sends: list[Send]) -> None:
@@ -90,9 +90,9 @@ class PeerIngress(Links):
 class ClientIngress:
     """The gateway actor's own methods for reading client packets, without sockets."""
 
-    _decode: Any = GatewayShell._decode
-    _dispatch: Any = GatewayShell._dispatch
-    _respond: Any = GatewayShell._respond
+    _decode: Any = GatewayActor._decode
+    _dispatch: Any = GatewayActor._dispatch
+    _respond: Any = GatewayActor._respond
     # A flipped bit can turn a request into an operator's. Like the request, its status update is never delivered.
     _is_key_missing = _build_status_update = staticmethod(lambda _: None)
 
@@ -173,7 +173,7 @@ class PacketFuzzer:
             kind, frame = self._corrupt(frame)
         else:
             kind, frame = "a role's message", encode_packet([Heartbeat(node.proposer.highest_ballot, 0)])
-        read = partial(GatewayShell._read, cast(Any, ClientIngress(node, frame)))
+        read = partial(GatewayActor._read, cast(Any, ClientIngress(node, frame)))
         self._deliver(
             node, kind, Role.GATEWAY, read, lambda message: kind == "flipped bits" and message not in original
         )

@@ -10,7 +10,7 @@ from unittest import mock
 
 import pytest
 
-from lessor.actors.learner import LearnerShell
+from lessor.actors.learner import LearnerActor
 from lessor.core import limits
 from lessor.core.effects import Effects
 from lessor.core.errors import InvariantBroken
@@ -48,7 +48,7 @@ def install(tables: LeaseTables, new: StateMachine) -> Iterator[None]:
     installation = Installation(1, new.applied_upto, bytearray(new.snapshot()), old, lambda: True)
     while (state := installation.run_slice(effects := Effects())) is None:
         if effects.writes:
-            LearnerShell.commit(shell, effects.writes)
+            LearnerActor.commit(shell, effects.writes)
             yield
     tables.replace(state)
 

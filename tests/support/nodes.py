@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 import lessor
-from lessor.actors.acceptor import AcceptorShell
+from lessor.actors.acceptor import AcceptorActor
 from lessor.actors.embedded import Embedded
 from lessor.client.ops.status import query_endpoints
 from lessor.core import limits
@@ -52,7 +52,7 @@ def lock_once(endpoints: str, name: str = "job") -> int:
 
 
 def break_commits(monkeypatch: pytest.MonkeyPatch) -> None:
-    def broken(_shell: AcceptorShell, _writes: Any) -> None:
+    def broken(_shell: AcceptorActor, _writes: Any) -> None:
         raise StorageFailed("the disk is gone")
 
-    monkeypatch.setattr(AcceptorShell, "commit", broken)
+    monkeypatch.setattr(AcceptorActor, "commit", broken)

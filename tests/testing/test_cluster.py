@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 import lessor
-from lessor.actors.acceptor import AcceptorShell
-from lessor.actors.learner import LearnerShell
+from lessor.actors.acceptor import AcceptorActor
+from lessor.actors.learner import LearnerActor
 from lessor.client.ops.status import query_status
 from lessor.core.effects import Effects
 from lessor.core.endpoints import parse
@@ -87,8 +87,8 @@ def test_nothing_is_granted_without_a_majority(three: Cluster) -> None:
 
 @pytest.mark.slow
 def test_only_a_restart_in_order_lets_the_node_finish(alone: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    finished: list[LearnerShell] = []
-    monkeypatch.setattr(LearnerShell, "finish", lambda shell: finished.append(shell))  # noqa: PLW0108 - to be bound
+    finished: list[LearnerActor] = []
+    monkeypatch.setattr(LearnerActor, "finish", lambda shell: finished.append(shell))  # noqa: PLW0108 - to be bound
     lease = alone.client().acquire("job", ttl=30)
     alone.kill(1)
     assert finished == []
@@ -106,7 +106,7 @@ def test_a_node_killed_during_a_step_writes_and_sends_nothing(alone: Cluster, mo
     assert isinstance(node, ThreadNode)
     state, step = node._node.state, Acceptor.step
     written: list[Any] = []
-    commit = AcceptorShell.commit
+    commit = AcceptorActor.commit
     killed = threading.Event()
 
     def step_and_die(core: Acceptor, message: Any) -> Effects:
@@ -115,13 +115,13 @@ def test_a_node_killed_during_a_step_writes_and_sends_nothing(alone: Cluster, mo
             killed.set()
         return step(core, message)
 
-    def record_commit(shell: AcceptorShell, writes: Any) -> None:
+    def record_commit(shell: AcceptorActor, writes: Any) -> None:
         if killed.is_set():
             written.append(writes)
         commit(shell, writes)
 
     monkeypatch.setattr(Acceptor, "step", step_and_die)
-    monkeypatch.setattr(AcceptorShell, "commit", record_commit)
+    monkeypatch.setattr(AcceptorActor, "commit", record_commit)
     client = alone.client(request_timeout=0.3)
 
     def send_request() -> bool:
@@ -261,14 +261,14 @@ def test_a_paused_node_writes_nothing(alone: Cluster, monkeypatch: pytest.Monkey
     client.acquire("job")
     alone.pause(1)
     written: list[Any] = []
-    commit = AcceptorShell.commit
+    commit = AcceptorActor.commit
 
-    def record_commit(shell: AcceptorShell, writes: Any) -> None:
+    def record_commit(shell: AcceptorActor, writes: Any) -> None:
         # A commit that was under way at the pause does not count.
         written.extend(write for write in writes if "other" in repr(write))
         commit(shell, writes)
 
-    monkeypatch.setattr(AcceptorShell, "commit", record_commit)
+    monkeypatch.setattr(AcceptorActor, "commit", record_commit)
     with pytest.raises(lessor.Unavailable):
         client.acquire("other", timeout=0.3)
     assert written == []
@@ -343,13 +343,13 @@ def test_impossible_faults_are_refused(alone: Cluster) -> None:
 
 @pytest.mark.deep
 def test_a_node_that_ends_by_itself_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    def broken(_shell: AcceptorShell, _writes: Any) -> None:
+    def broken(_shell: AcceptorActor, _writes: Any) -> None:
         raise OSError("the disk is gone")
 
     def body() -> None:
         with Cluster(1) as cluster:
             client = cluster.client(request_timeout=0.2)
-            monkeypatch.setattr(AcceptorShell, "commit", broken)
+            monkeypatch.setattr(AcceptorActor, "commit", broken)
 
             def query() -> bool:
                 with pytest.raises(lessor.Unavailable):

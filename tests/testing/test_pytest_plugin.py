@@ -118,9 +118,9 @@ def test_of_no_nodes(lessor_cluster):
     pass
 
 def test_of_a_node_that_fails(lessor_node, monkeypatch):
-    from lessor.actors.acceptor import AcceptorShell
+    from lessor.actors.acceptor import AcceptorActor
     def fail(*_): raise OSError("the disk is gone")
-    monkeypatch.setattr(AcceptorShell, "commit", fail)
+    monkeypatch.setattr(AcceptorActor, "commit", fail)
     client = lessor_node.client(request_timeout=0.2)
     def ask():
         with pytest.raises(ConnectionError):

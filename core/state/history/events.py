@@ -1,7 +1,7 @@
 """Past events, for readers that resume from a revision.
 
 The latest events are in memory. They are saved with the state and sent along with snapshots. Older ones, except
-renewals, are in an archive on the node's disk, which the shell reads on request. Neither is replicated state: the log
+renewals, are in an archive on the node's disk, which the actor reads on request. Neither is replicated state: the log
 gives every node the same events at the same revisions, but nodes may differ in how many they retain.
 """
 
@@ -43,7 +43,7 @@ class ArchiveRead:
 
     after: int
     batches: Sequence[ArchivedBatch] = ()
-    """The shell sets this before the next tick."""
+    """The actor sets this before the next tick."""
 
 
 class PageBuilder:
@@ -140,7 +140,7 @@ class History:
         self.archived_upto: int | None = None
         """The last revision written to the archive, if there is one. Later events stay here, however many there are."""
         self.archive_reads: list[ArchiveRead] = []
-        """The requests that the shell has yet to serve."""
+        """The requests that the actor has yet to serve."""
 
     def __len__(self) -> int:
         if not self._items:

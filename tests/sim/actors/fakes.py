@@ -25,7 +25,7 @@ from lessor.actors import acceptor as acceptor_module
 from lessor.actors import gateway as gateway_module
 from lessor.actors import learner as learner_module
 from lessor.actors import node as node_module
-from lessor.actors.base import Shell
+from lessor.actors.base import RoleActor
 from lessor.actors.inbox import Envelope, Inbox, Reader
 from lessor.core.effects import Role
 from lessor.core.endpoints import parse
@@ -283,9 +283,9 @@ def simulated(world: "ShellWorld") -> Iterator[None]:
         patch(sockets_module, "resolve_endpoint", lambda endpoint: [])
         patch(node_module, "make_context", lambda credentials=None: SimContext(world.running))
         patch(node_module, "DataDirectory", world.open_directory)
-        patch(Shell, "_create_actor_inbox", staticmethod(lambda: SimInbox(world.running)))
-        patch(Shell, "_create_future", staticmethod(SimFuture))
-        patch(Shell, "_start_actor_loop", lambda actor: world.running.launch(cast(Shell, actor)))
+        patch(RoleActor, "_create_actor_inbox", staticmethod(lambda: SimInbox(world.running)))
+        patch(RoleActor, "_create_future", staticmethod(SimFuture))
+        patch(RoleActor, "_start_actor_loop", lambda actor: world.running.launch(cast(RoleActor, actor)))
         disabled = logging.root.manager.disable
         logging.disable(logging.CRITICAL)
         try:

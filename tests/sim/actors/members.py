@@ -48,7 +48,9 @@ class PeerPolicyMonitor:
             packet = self.arrived[role].popleft()
             packet.verdict = decide(sender, header)
             accepted = packet.verdict is SenderKind.MEMBER
-            packet.stale = accepted and links.headers.is_stale((sender.node, sender.incarnation), header.journal.boot)
+            packet.stale = accepted and links.peer_state.is_stale(
+                (sender.node, sender.incarnation), header.journal.boot
+            )
             contract, membership = node.world.contract, links.policy.membership
             is_member = packet.sender in node.world.member_changes.epochs[membership.epoch]
             if contract is not None and membership.is_voter and accepted != is_member:

@@ -18,7 +18,7 @@ import pykka
 import zmq
 from pykka.messages import ProxyCall
 
-from lessor.actors.base import Shell
+from lessor.actors.base import RoleActor
 from lessor.actors.inbox import NEVER
 from lessor.actors.node import Node as ProductionNode
 from lessor.actors.node import NodeConfig
@@ -79,7 +79,7 @@ class ShellNode(Node):
         super().__init__(world, number, endpoints, joined=joined)
         self.policy_monitor = PeerPolicyMonitor(self)
         self.production: ProductionNode | None = None
-        self.shells: dict[Role, Shell] = {}
+        self.shells: dict[Role, RoleActor] = {}
         self.ports: dict[Role, SimSocket] = {}
         self.dealers: list[SimSocket] = []
         self.turn: Turn | None = None
@@ -153,7 +153,7 @@ class ShellNode(Node):
         with WatchedDirectory(config.data, identity, self, joins=self.joined) as directory:
             self.incarnation = directory.incarnation
 
-    def launch(self, actor: Shell) -> None:
+    def launch(self, actor: RoleActor) -> None:
         """Run an actor's setup now, and schedule its first turn."""
         role = Role[_role_key(actor.role_name)]
         self.shells[role] = actor
@@ -504,7 +504,7 @@ def _role_key(role_name: str) -> str:
     return role_name.upper().replace(" ", "_")
 
 
-def _inbox(actor: Shell) -> SimInbox:
+def _inbox(actor: RoleActor) -> SimInbox:
     return cast(SimInbox, actor.actor_inbox)
 
 
