@@ -4,8 +4,8 @@ import threading
 from collections.abc import Callable
 
 from ..core.diagnostics.duplicates import BootWatch
-from ..core.paxos.bootstrap import Bootstrapper
-from ..core.paxos.peer_policy import PeerPolicy
+from ..core.members.bootstrap import Bootstrapper
+from ..core.members.peer_policy import PeerPolicy
 from ..core.paxos.rollback import UNKNOWN_POSITION, Peer, PeerJournals, PeerPositions
 from ..core.wire.messages import JournalPosition
 from ..transport.headers import Header, encode_header

@@ -128,7 +128,7 @@ byte epoch_starts;      /* the first slot after the change in that log; 0 before
 
 /* --- admission --------------------------------------------------------------------------------------------------- */
 
-/* `SenderKind` of core/paxos/peer_policy.py. The change is always planned, so a joiner may always copy the log. */
+/* `SenderKind` of core/members/peer_policy.py. The change is always planned, so a joiner may always copy the log. */
 #define IS_MEMBER(sender, receiver) HAS(VOTERS(EPOCH_OF(receiver)), sender)
 #define IS_CATCH_UP_SOURCE(sender, receiver) (JOINS(receiver) && !EPOCH_OF(receiver))
 #define IS_NON_VOTER(sender) (JOINS(sender) || HAS(FOUNDERS, sender))
@@ -347,7 +347,7 @@ inline catch_up(node, source) {
 
 /* --- proposer ---------------------------------------------------------------------------------------------------- */
 
-/* `recover_entries` of core/paxos/membership.py, followed by the leader's own entries. It decides all slots at once;
+/* `recover_entries` of core/members/membership.py, followed by the leader's own entries. It decides all slots at once;
    each is sent whenever the search likes, or never. `slot` is where the operator's change goes, if the leader gets that
    far. */
 inline lead() {

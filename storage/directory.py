@@ -326,7 +326,7 @@ class DataDirectory:
 
     @property
     def roster(self) -> Mapping[int, int]:
-        """A live view of each known node's incarnation, as stored by `record`. See `core/paxos/peer_policy.py`."""
+        """A live view of each known node's incarnation, as stored by `record`. See `core/members/peer_policy.py`."""
         return self._roster
 
     def record(self, node: int, incarnation: int) -> None:

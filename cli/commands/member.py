@@ -9,7 +9,7 @@ from ...client.ops.status import ClusterStatus, change_member, query_majority, q
 from ...core.diagnostics.releases import describe_old_release
 from ...core.endpoints import normalize
 from ...core.errors import BadRequest, LessorError
-from ...core.paxos.copy_progress import CATCHING_UP, CopyWatch
+from ...core.members.copy_progress import CATCHING_UP, CopyWatch
 from ...core.wire.requests import ChangeKind, ChangeMember, MemberStatus, StatusResponse
 from ...transport.local.endpoint import find_directory
 from .. import exit_codes

@@ -1,9 +1,9 @@
-"""Explains problems with the members' addresses, including those that `core/paxos/relocation.py` withholds."""
+"""Explains problems with the members' addresses, including those that `core/members/relocation.py` withholds."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
 from ..ballot import quorum
-from ..paxos.membership import describe_missing_cluster
+from ..members.membership import describe_missing_cluster
 from ..wire.requests import Condition, StatusResponse
 from .conditions import ConditionKind
 

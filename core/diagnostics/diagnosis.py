@@ -12,8 +12,8 @@ from typing import Final
 from .. import limits
 from ..ballot import quorum
 from ..effects import Role
-from ..paxos.copy_progress import CopyProgress
-from ..paxos.membership import format_nodes
+from ..members.copy_progress import CopyProgress
+from ..members.membership import format_nodes
 from ..text import LOST_MAJORITY_HELP
 from ..value import value
 from ..wire.requests import Condition, StatusResponse

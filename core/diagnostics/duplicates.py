@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from ..ballot import quorum
-from ..paxos.membership import format_nodes
+from ..members.membership import format_nodes
 from ..paxos.rollback import Peer
 from ..text import LOST_MAJORITY_HELP
 from ..wire.requests import Condition, StatusResponse

@@ -9,9 +9,9 @@ from typing import assert_never
 
 from ..effects import ClientConnection, Effects
 from ..errors import BadRequest
-from ..paxos.bootstrap import Bootstrapper
-from ..paxos.peer_policy import PeerPolicy
-from ..paxos.reconfiguration import Coordinator, Participant
+from ..members.bootstrap import Bootstrapper
+from ..members.peer_policy import PeerPolicy
+from ..members.reconfiguration import Coordinator, Participant
 from ..wire.messages import (
     BackupRequest,
     BackupResponse,

@@ -61,19 +61,12 @@ The supporting modules
 These keep the cluster moving:
 
 - `catch_up.py` fetches the entries that a learner has missed, or a snapshot if the peers no longer have them.
-- `installation.py` installs that snapshot in slices, and `copy_progress.py` reports how far the copy has come.
+- `snapshot_sender.py` serves that snapshot, or a backup, and `installation.py` installs it in slices.
 - `step_down.py` decides when a leader that makes no progress gives up, and when a node stays out of an election.
 - `progress.py` tracks which followers respond, and raises the state version once all members support the new one.
 
-These decide who may vote:
-
-- `membership.py` has the rules for changing the members, one node at a time, through an entry in the log.
-- `reconfiguration.py` checks such a change with the affected nodes before the leader proposes it.
-- `bootstrap.py` creates the first state of a new cluster, as for `lessor init`.
-- `peer_policy.py` decides whose packets a node accepts, so that a node that has lost its data directory cannot vote as
-  the member that it once was.
-- `relocation.py` keeps a node that may be a copy from contacting the cluster that it was copied from.
-- `rollback.py` extends the acceptor to detect a disk that was restored from an older copy, and so has lost promises.
+`core/members/` decides who may vote. In addition, `rollback.py` extends the acceptor to detect a disk that was restored
+from an older copy, and so has lost promises.
 
 Finally, `entry_failure.py` has the error that stops a node if applying an entry raises an exception.
 """

@@ -8,7 +8,7 @@ from lessor.actors.peer_state import PeerState
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
-from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
+from lessor.core.members.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.wire.entries import Members
 from lessor.core.wire.messages import (
     Accept,

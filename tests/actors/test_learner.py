@@ -13,7 +13,7 @@ from lessor.actors.inbox import Batch
 from lessor.actors.learner import LearnerActor
 from lessor.core import limits
 from lessor.core.effects import Effects
-from lessor.core.paxos.copy_progress import NOT_COPYING
+from lessor.core.members.copy_progress import NOT_COPYING
 from lessor.core.state.machine import StateMachine
 from lessor.storage.lease_tables import LeaseTables
 

@@ -1,4 +1,4 @@
-"""Links track membership changes. The rules themselves are tested in tests/core/paxos/test_peer_policy.py."""
+"""Links track membership changes. The rules themselves are tested in tests/core/members/test_peer_policy.py."""
 
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -8,7 +8,7 @@ import pytest
 from lessor.actors.links import STALE_ROUTE_S, STALE_ROUTES_MAX
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, DirectAddress, Role, Send
-from lessor.core.paxos.peer_policy import JOINING, Origin
+from lessor.core.members.peer_policy import JOINING, Origin
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import Accepted, FetchSnapshot, Heartbeat, Membership, SnapshotChunk
 from lessor.transport.headers import Header, encode_header

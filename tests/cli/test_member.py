@@ -14,7 +14,7 @@ from lessor.cli.polling import Progress
 from lessor.client.ops.status import query_status, transfer_leadership
 from lessor.core.ballot import Ballot
 from lessor.core.endpoints import parse
-from lessor.core.paxos.peer_policy import PeerPolicy
+from lessor.core.members.peer_policy import PeerPolicy
 from lessor.core.wire.messages import Membership
 from lessor.core.wire.requests import StatusResponse
 from lessor.transport.security.keys import make_key

@@ -13,7 +13,7 @@ from lessor.cli.commands.backup import command as backup
 from lessor.client.ops.status import ClusterStatus, NodeStatus
 from lessor.core.errors import LessorError
 from lessor.core.gateway import Gateway
-from lessor.core.paxos.peer_policy import NodeSettings
+from lessor.core.members.peer_policy import NodeSettings
 from lessor.core.wire.requests import BackupChunk, Counter, MemberStatus, StatusResponse
 
 

@@ -7,8 +7,8 @@ from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, ClientConnection, Role
 from lessor.core.errors import Malformed
 from lessor.core.gateway import ClientMessage, Gateway
+from lessor.core.members.peer_policy import NodeSettings
 from lessor.core.paxos.acceptor import Acceptor
-from lessor.core.paxos.peer_policy import NodeSettings
 from lessor.core.paxos.proposer import Proposer
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions

@@ -1,7 +1,7 @@
 """Texts that one release sends and another recognizes, because the message has no code for them."""
 
 from lessor.core.diagnostics.diagnosis import RECOVERY_HINT
-from lessor.core.paxos.copy_progress import CATCHING_UP
+from lessor.core.members.copy_progress import CATCHING_UP
 
 
 def test_the_words_that_lessor_member_finds_in_the_progress_never_change() -> None:

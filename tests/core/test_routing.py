@@ -9,9 +9,9 @@ from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Role
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import Gateway
+from lessor.core.members.peer_policy import NodeSettings
 from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.peer_policy import NodeSettings
 from lessor.core.paxos.proposer import Proposer
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.messages import Events

@@ -16,7 +16,7 @@ from lessor.client.sansio.requests import Packet
 from lessor.core.effects import Address, ClientConnection, Role, Send
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import ClientMessage, Gateway
-from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy, SenderKind
+from lessor.core.members.peer_policy import NodeSettings, PeerPolicy, SenderKind
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader

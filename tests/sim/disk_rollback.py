@@ -10,7 +10,7 @@ import random
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from lessor.core.paxos.membership import resolve_membership
+from lessor.core.members.membership import resolve_membership
 from lessor.core.paxos.rollback import JournalRolledBack, next_boot_id, was_rolled_back
 from lessor.core.wire.messages import JournalPosition
 

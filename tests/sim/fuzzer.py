@@ -18,7 +18,7 @@ from lessor.actors.peer_state import PeerState
 from lessor.core.effects import ClientConnection, Role, Send
 from lessor.core.gateway import ClientMessage
 from lessor.core.gateway.fair_queue import FairQueue
-from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
+from lessor.core.members.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.wire.messages import Heartbeat
 from lessor.transport.headers import Header, encode_header
 from lessor.transport.packets import BadMessage, Sender, decode_packet, encode_packet, encode_peer_packet

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 from lessor.actors.links import STALE_ROUTE_S
 from lessor.actors.proposer import HELLO_INTERVAL_MS, HELLO_INTERVAL_WAITING_MS
 from lessor.core.effects import Role
-from lessor.core.paxos.bootstrap import Bootstrapper
-from lessor.core.paxos.peer_policy import JOINING, Origin, PeerPolicy, SenderKind
+from lessor.core.members.bootstrap import Bootstrapper
+from lessor.core.members.peer_policy import JOINING, Origin, PeerPolicy, SenderKind
 from lessor.core.paxos.rollback import UNKNOWN_POSITION, PeerJournals
 from lessor.core.wire.messages import InboundPositionQuery, JournalPosition, PeerHello, PositionQuery
 

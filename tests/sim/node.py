@@ -14,8 +14,8 @@ from lessor.core.effects import Address, ClientConnection, DirectAddress, Role, 
 from lessor.core.errors import Malformed
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import ClientMessage, ConnectionClosed, Gateway
+from lessor.core.members.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.paxos.rollback import RollbackCheckingAcceptor, load_peer_positions
 from lessor.core.wire.events import expand_runs

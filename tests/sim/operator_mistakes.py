@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from lessor.core import limits
 from lessor.core.effects import ClientConnection
-from lessor.core.paxos.bootstrap import initial_members, initial_state
+from lessor.core.members.bootstrap import initial_members, initial_state
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.codec import INT_MAX

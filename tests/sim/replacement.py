@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from lessor.client.sansio.records import LeaseRecord
 from lessor.core.ballot import Ballot
-from lessor.core.paxos.bootstrap import initial_members
+from lessor.core.members.bootstrap import initial_members
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.persistence.saving import to_primitives
 from lessor.core.state.restore import build_initial_state

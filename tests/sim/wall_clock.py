@@ -3,7 +3,7 @@
 import random
 from typing import TYPE_CHECKING, Final
 
-from lessor.core.paxos.bootstrap import continued_state, single_server_state
+from lessor.core.members.bootstrap import continued_state, single_server_state
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.restore import safe_counter_start
 

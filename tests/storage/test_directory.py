@@ -17,7 +17,7 @@ from unittest import mock
 import pytest
 
 from lessor.core.errors import Corrupt, ForeignDatabase
-from lessor.core.paxos.bootstrap import continued_state
+from lessor.core.members.bootstrap import continued_state
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import INT_MAX
 from lessor.storage.database import Schema

@@ -8,7 +8,7 @@ from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import ClientConnection, Send
 from lessor.core.errors import Malformed
 from lessor.core.gateway import ClientMessage, Gateway
-from lessor.core.paxos.peer_policy import NodeSettings
+from lessor.core.members.peer_policy import NodeSettings
 from lessor.core.state.machine import StateMachine as State
 from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions

@@ -15,7 +15,7 @@ from ....client.errors import KeyRefused, Unavailable
 from ....client.ops.backup import fetch_state, find_source
 from ....core.diagnostics.diagnosis import RECOVERY_HINT
 from ....core.errors import BadRequest, LessorError
-from ....core.paxos.copy_progress import format_progress
+from ....core.members.copy_progress import format_progress
 from ....core.release import __version__
 from ....core.wire.requests import BackupChunk
 from ... import exit_codes

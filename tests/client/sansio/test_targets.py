@@ -9,7 +9,7 @@ from lessor.client.sansio.cluster import LeaderLocator
 from lessor.client.sansio.endpoint_selector import CONNECT_TIMEOUT_MS, FAILURE_COOLDOWN_MS
 from lessor.client.sansio.requests import BACKOFF_MS_MAX, RESPONSE_TIMEOUT_MS
 from lessor.core.gateway import Gateway
-from lessor.core.paxos.peer_policy import NodeSettings
+from lessor.core.members.peer_policy import NodeSettings
 
 from ...support.fake_service import LATENCY_MS, FakeClient, World
 from ...support.tiers import mostly_slow

@@ -8,7 +8,7 @@ from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, ClientConnection, Role, Send
 from lessor.core.gateway import ClientMessage, Gateway
-from lessor.core.paxos.peer_policy import NodeSettings
+from lessor.core.members.peer_policy import NodeSettings
 from lessor.core.wire import versions
 from lessor.core.wire.commands import DescribeNamespace, PutRegister
 from lessor.core.wire.messages import Leadership, Submit, Summary, Tick

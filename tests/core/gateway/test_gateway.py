@@ -9,7 +9,7 @@ from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import ClientConnection
 from lessor.core.gateway import ClientMessage
-from lessor.core.paxos.membership import Membership
+from lessor.core.members.membership import Membership
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (

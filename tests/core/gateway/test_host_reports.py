@@ -12,8 +12,8 @@ from lessor.core.errors import Malformed
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import ClientMessage, Gateway
 from lessor.core.gateway.host_reports import DeadClient, HostReport
+from lessor.core.members.peer_policy import NodeSettings
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.peer_policy import NodeSettings
 from lessor.core.paxos.proposer import Proposer
 from lessor.core.state.overdue import HeldLease, list_held
 from lessor.core.wire import versions

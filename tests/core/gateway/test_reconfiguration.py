@@ -6,8 +6,8 @@ from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import ClientConnection, DirectAddress, Role
 from lessor.core.gateway import ClientMessage, Gateway, StatusUpdate
-from lessor.core.paxos.membership import resolve_membership
-from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
+from lessor.core.members.membership import resolve_membership
+from lessor.core.members.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import CatchUpFrom, Leadership, Probe, Summary, Tick

@@ -6,8 +6,8 @@ import pytest
 
 from lessor.core.effects import Role
 from lessor.core.gateway import StatusUpdate
-from lessor.core.paxos.membership import resolve_membership
-from lessor.core.paxos.peer_policy import Origin
+from lessor.core.members.membership import resolve_membership
+from lessor.core.members.peer_policy import Origin
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import PeerHello
 from lessor.core.wire.requests import ChangeKind, ChangeMember

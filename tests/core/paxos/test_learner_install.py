@@ -7,7 +7,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.effects import Effects
-from lessor.core.paxos.copy_progress import NOT_COPYING
+from lessor.core.members.copy_progress import NOT_COPYING
 from lessor.core.wire.messages import (
     HOLD_LOG,
     BeginInstall,

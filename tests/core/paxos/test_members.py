@@ -9,9 +9,9 @@ from lessor.core import limits
 from lessor.core.ballot import EPOCH_STEP, NO_BALLOT, Ballot, first_ballot, next_ballot
 from lessor.core.effects import Role
 from lessor.core.errors import BadRequest, InvariantBroken
+from lessor.core.members.membership import plan_change, recover_entries, resolve_membership
 from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.membership import plan_change, recover_entries, resolve_membership
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions

@@ -7,7 +7,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Malformed
-from lessor.core.paxos.bootstrap import continued_state
+from lessor.core.members.bootstrap import continued_state
 from lessor.core.state import restore
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader

@@ -7,11 +7,12 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.effects import Address, ClientConnection, Effects, Role, Send
+from lessor.core.paxos.snapshot_sender import READER_IDLE_MS, SnapshotSender
 from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.persistence.saving import clear_changes
 from lessor.core.state.records import ClaimRecord
-from lessor.core.state.snapshots import READER_IDLE_MS, SnapshotSender, make_snapshot
+from lessor.core.state.snapshots import make_snapshot
 from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps, encode, to_list
 from lessor.core.wire.commands import Claim, Ping, Renew

@@ -13,8 +13,8 @@ from lessor.core.ballot import Ballot
 from lessor.core.effects import ClientConnection, Role
 from lessor.core.gateway import Gateway
 from lessor.core.gateway.host_reports import HostReport
+from lessor.core.members.peer_policy import NodeSettings
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.peer_policy import NodeSettings
 from lessor.core.state.commands.access import all_visible
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.snapshots import SnapshotJob, make_snapshot

@@ -7,7 +7,7 @@ from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, ClientConnection, Effects, Role
 from lessor.core.gateway import ClientMessage, Gateway
-from lessor.core.paxos.peer_policy import NodeSettings
+from lessor.core.members.peer_policy import NodeSettings
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Role
-from lessor.core.paxos.peer_policy import SenderKind
+from lessor.core.members.peer_policy import SenderKind
 from lessor.core.wire.messages import PositionQuery
 from lessor.transport.headers import Header
 from lessor.transport.packets import Sender

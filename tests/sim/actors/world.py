@@ -25,8 +25,8 @@ from lessor.actors.node import NodeConfig
 from lessor.core.effects import Address, ClientConnection, DirectAddress, Role, Send
 from lessor.core.errors import ForeignDatabase, Malformed
 from lessor.core.gateway import ClientMessage, Gateway
+from lessor.core.members.peer_policy import PeerPolicy
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.peer_policy import PeerPolicy
 from lessor.core.paxos.proposer import Proposer
 from lessor.core.paxos.rollback import RollbackCheckingAcceptor
 from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, Membership, PeerLost, Tick

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from typing import Any, Final
 from unittest import mock
 
-from lessor.core.paxos import reconfiguration
-from lessor.core.paxos.peer_policy import PeerPolicy
+from lessor.core.members import reconfiguration
+from lessor.core.members.peer_policy import PeerPolicy
 from lessor.core.paxos.progress import VersionUpgrade
 from lessor.core.paxos.rollback import Peer, PeerJournals
 from lessor.core.wire.messages import VersionReport

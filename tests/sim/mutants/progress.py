@@ -6,8 +6,8 @@ from unittest import mock
 
 from lessor.core.ballot import Ballot
 from lessor.core.gateway import Gateway
+from lessor.core.members.peer_policy import PeerPolicy
 from lessor.core.paxos.acceptor import Acceptor
-from lessor.core.paxos.peer_policy import PeerPolicy
 from lessor.core.paxos.proposer import Proposer
 
 from ..checkers.p10_bounds import ResourceBounds

@@ -5,8 +5,8 @@ from itertools import permutations
 
 import pytest
 
-from lessor.core.paxos.membership import resolve_membership
-from lessor.core.paxos.peer_policy import NodeSettings, Origin, PeerPolicy
+from lessor.core.members.membership import resolve_membership
+from lessor.core.members.peer_policy import NodeSettings, Origin, PeerPolicy
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import PeerHello
 

@@ -7,8 +7,8 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot, first_ballot
-from lessor.core.paxos.membership import resolve_membership
-from lessor.core.paxos.peer_policy import ESTABLISHED, JOINING, NodeSettings, Origin, PeerPolicy, SenderKind
+from lessor.core.members.membership import resolve_membership
+from lessor.core.members.peer_policy import ESTABLISHED, JOINING, NodeSettings, Origin, PeerPolicy, SenderKind
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import (

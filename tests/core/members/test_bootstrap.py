@@ -4,9 +4,9 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.errors import BadRequest
-from lessor.core.paxos.bootstrap import Bootstrapper, initial_state
+from lessor.core.members.bootstrap import Bootstrapper, initial_state
+from lessor.core.members.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.paxos.learner import Learner
-from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Voter
