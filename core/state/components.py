@@ -13,7 +13,9 @@ from .commands.deaths import Deaths
 from .commands.endings import Endings
 from .commands.mark_results import MarkResults
 from .commands.marks import MarkCommands
+from .commands.namespaces import NamespaceCommands
 from .commands.pools import PoolClaims
+from .commands.releases import Releases
 from .commands.semaphores import Semaphores
 from .commands.space import SpaceChecker
 from .commands.transactions import Transactions
@@ -74,7 +76,11 @@ class Components:
             context, claims, checks, self._claim_commands, waiters, namespaces, tombstones
         )
         self._pool_claims = PoolClaims(context, claims, checks, self._claim_commands, waiters, namespaces)
-        self._results = MarkResults(context, marks, tombstones, self._elapsed_marks)
+        results = MarkResults(context, marks, tombstones, self._elapsed_marks)
+        self._releases = Releases(context, claims, waiters, endings, self._mark_commands, results)
+        self._namespace_commands = NamespaceCommands(
+            context, namespaces, sessions, marks, pins, registers, semaphores, backlog
+        )
         self._transactions = Transactions(claims, checks, pins, registers, semaphores)
         self._deaths = Deaths(context, claims, sessions, pins, endings, backlog)
 

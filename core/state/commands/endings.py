@@ -1,10 +1,10 @@
 """Ends claims: on request, at a deadline, with the last pin or with their session. Then it frees their names."""
 
 from ...wire import causes, versions
-from ...wire.commands import Unblock
+from ...wire.commands import Pin, Unblock, Unpin
 from ...wire.events import LOSS_KINDS, Ending
 from ...wire.resources import Resource, is_pool_queue
-from ...wire.results import Done
+from ...wire.results import Done, Result
 from ..containers.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, WAIT_ENDS, Deadlines
 from ..context import Context
 from ..records import ClaimRecord
@@ -136,20 +136,35 @@ class Endings:
         self._sessions.suspect(lease.session)
         self.end(lease, "expired", cause, notify=True)
 
-    def before_pin_change(self, namespace: str, path: tuple[str, ...]) -> None:
+    def pin(self, operation: Pin) -> Result:
+        """Pin a path, and notify its holders if that is its first pin."""
+        namespace, path = operation.namespace, operation.path
+        was_pinned = bool(self._pins.get_entities(namespace, path))
+        self._before_pin_change(namespace, path)
+        result = self._pins.pin(operation)
+        if not was_pinned and self._pins.get_entities(namespace, path):
+            queues = self._claims.queues.get(namespace)
+            for number in queues.holders_on(path) if queues is not None else ():
+                self._claims.notify_holder(self._claims.by_number.get(number))
+        return result
+
+    def unpin(self, operation: Unpin) -> Result:
+        namespace, path = operation.namespace, operation.path
+        self._before_pin_change(namespace, path)
+        result = self._pins.unpin(operation)
+        if result.changed and not self._pins.get_entities(namespace, path):
+            self._on_unpinned(namespace, path)
+            self._claims.marks.on_unpinned(namespace, path)
+        return result
+
+    def _before_pin_change(self, namespace: str, path: tuple[str, ...]) -> None:
         """Sweep a path's grants, since whether one outlives its session depends on the pins when the session ended."""
         queues = self._claims.queues.get(namespace)
         for number in queues.holders_on(path) if self._claims.sweeps and queues is not None else ():
             if (claim := self._claims.by_number.get(number)) is not None:
                 self.sweep_early(claim)
 
-    def on_pinned(self, namespace: str, path: tuple[str, ...]) -> None:
-        """Notify the holders of a path that it is now pinned."""
-        queues = self._claims.queues.get(namespace)
-        for number in queues.holders_on(path) if queues is not None else ():
-            self._claims.notify_holder(self._claims.by_number.get(number))
-
-    def on_unpinned(self, namespace: str, path: tuple[str, ...]) -> None:
+    def _on_unpinned(self, namespace: str, path: tuple[str, ...]) -> None:
         """Expire any leases on the path that were kept alive only by the pin, and notify the remaining holders.
 
         Immediate expiry is safe because a pin never extends the deadline that the holder relies on (P3).

@@ -15,6 +15,7 @@ from lessor.core.state.commands import marks as mark_commands
 from lessor.core.state.commands.claims import ClaimCommands
 from lessor.core.state.commands.marks import MarkCommands
 from lessor.core.state.commands.pools import PoolClaims
+from lessor.core.state.commands.releases import Releases
 from lessor.core.state.context import Context, failed
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.persistence import loading
@@ -172,12 +173,17 @@ def _unused_mark_kept(withdraw: Around, self: AcquireTable, acquire: Any) -> Non
 # --- once, and once per period ---------------------------------------------------------------------------------------
 
 
-@_wraps(StateMachine, "_release", "a lease is released before its mark is set", DoneOnce)
-def _marked_in_two_steps(release: Around, self: StateMachine, operation: Release, session: Any) -> Any:
-    lease = self.claims.find_grant(operation.token)
+@_wraps(Releases, "release", "a lease is released before its mark is set", DoneOnce)
+def _marked_in_two_steps(release: Around, self: Releases, operation: Release, session: Any) -> Any:
+    lease = self._claims.find_grant(operation.token)
     result = release(self, replace(operation, done=False), session)
-    if operation.done and lease and lease.mark_ms and not self.claims.is_held(lease.namespace, lease.resources[0].path):
-        self.marks.add(lease, *lease.resources)
+    if (
+        operation.done
+        and lease
+        and lease.mark_ms
+        and not self._claims.is_held(lease.namespace, lease.resources[0].path)
+    ):
+        self._claims.marks.add(lease, *lease.resources)
     return result
 
 

@@ -6,6 +6,7 @@ from typing import Any, Final
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.shared import stored_results
 from lessor.core.state.commands.mark_results import MarkResults
+from lessor.core.state.commands.releases import Releases
 from lessor.core.state.context import failed
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.queries import evaluation
@@ -32,8 +33,8 @@ def _fingerprint_needs_result(fill: Around, self: MarkResults, mark: Any, finger
     fill(self, mark, result and fingerprint, result)
 
 
-@_wraps(StateMachine, "_complete", "a mark is refused because of its result", DoneOnce)
-def _result_blocks_mark(complete: Around, self: StateMachine, operation: Complete, session: Any) -> Any:
+@_wraps(Releases, "complete", "a mark is refused because of its result", DoneOnce)
+def _result_blocks_mark(complete: Around, self: Releases, operation: Complete, session: Any) -> Any:
     return failed(TOO_MANY, "state_full", 1) if operation.data else complete(self, operation, session)
 
 
@@ -42,10 +43,10 @@ def _result_dropped(*_: Any) -> Any:
     return failed(TOO_MANY, "state_full", 1)
 
 
-@_wraps(StateMachine, "_complete_late", "a late call replaces the first result", LastingMarks, **SLOW_WORK)
-def _result_replaced(complete: Around, self: StateMachine, operation: CompleteLate, session: Any) -> Any:
-    result = complete(self, operation, session)
-    if isinstance(result, Denied) and self.marks.find(operation.namespace, operation.path):
+@_wraps(Releases, "complete_late", "a late call replaces the first result", LastingMarks, **SLOW_WORK)
+def _result_replaced(complete: Around, self: Releases, operation: CompleteLate, session: Any, **options: Any) -> Any:
+    result = complete(self, operation, session, **options)
+    if isinstance(result, Denied) and self._claims.marks.find(operation.namespace, operation.path):
         self._results.store(operation.namespace, operation.path, operation)
     return result
 
