@@ -161,7 +161,7 @@ class RoleActor(LoopActor):
     def tear_down(self) -> None:
         """Close the role's files and ports."""
 
-    def report_to(self, callback: "Callable[[RoleActor], None]") -> None:
+    def report_to(self, callback: Callable[[RoleActor], None]) -> None:
         """Respond to a liveness probe. Other threads may read individual attributes of the actor and its core."""
         callback(self)
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from queue import Empty, SimpleQueue
-from typing import Final, TypeVar
+from typing import Final
 
 import pykka
 
@@ -20,8 +20,6 @@ from .base import RoleActor
 from .gateway import GatewayActor
 from .learner import LearnerActor
 from .node import Node
-
-T = TypeVar("T")
 
 INTERVAL_S: Final = 0.1
 APPLIED_POLL_S: Final = 0.002
@@ -105,14 +103,14 @@ class LocalRenewals:
             kept_leases.write_deadlines(self._folder, current)
             self._is_published = True
 
-    def _read_state(self, read: Callable[[StateMachine], T]) -> T:
+    def _read_state[T](self, read: Callable[[StateMachine], T]) -> T:
         def call(actor: RoleActor) -> T:
             assert isinstance(actor, LearnerActor)
             return read(actor.core.state)
 
         return self._ask(Role.LEARNER, call)
 
-    def _ask(self, role: Role, question: Callable[[RoleActor], T]) -> T:
+    def _ask[T](self, role: Role, question: Callable[[RoleActor], T]) -> T:
         answers: SimpleQueue[T] = SimpleQueue()
         self._node.request_report(role, lambda actor: answers.put(question(actor)))
         while not self._stopping.is_set():

@@ -6,7 +6,6 @@ from typing import Any, Generic, TypeVar
 
 from .value import value
 
-M = TypeVar("M")
 M_contra = TypeVar("M_contra", contravariant=True)
 
 
@@ -73,5 +72,5 @@ class Effects:
     def write(self, row: Any) -> None:
         self.writes.append(row)
 
-    def send(self, to: Address[M] | DirectAddress | ClientConnection, message: M) -> None:
+    def send[M](self, to: Address[M] | DirectAddress | ClientConnection, message: M) -> None:
         self.sends.append(Send(to, message))

@@ -148,7 +148,7 @@ class Transaction:
 
     __slots__ = ("_commit_on_exit", "_database")
 
-    def __init__(self, database: "Database", *, commit_on_exit: bool = True) -> None:
+    def __init__(self, database: Database, *, commit_on_exit: bool = True) -> None:
         self._database = database
         self._commit_on_exit = commit_on_exit
 

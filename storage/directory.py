@@ -50,6 +50,7 @@ from .sqlite import SqliteDatabase, SqliteStore
 from .store_files import COMMITS_FILE, describe_store_mismatch
 from .store_spec import CustomStore, StoreSpec, resolve_store
 from .write_ahead_log import has_stale_log, is_unopened
+lazy from .postgresql import PostgresqlStore  # psycopg is optional
 
 JOINED, CHANGED = "[]", "{}"
 """Sentinels that replace the member list if the node joined a running cluster or the membership has changed.
@@ -199,8 +200,6 @@ class DataDirectory:
             )
         if isinstance(store, CustomStore):
             return KeyValueBackend(store, self.path, self.identity.node)
-        from .postgresql import PostgresqlStore  # noqa: PLC0415 - psycopg is optional
-
         return PostgresqlStore(store, self.path / COMMITS_FILE, self.identity.node)
 
     @property
@@ -419,7 +418,7 @@ class DataDirectory:
         self.close()
 
 
-_open_directories: "weakref.WeakSet[DataDirectory]" = weakref.WeakSet()
+_open_directories: weakref.WeakSet[DataDirectory] = weakref.WeakSet()
 
 
 def _after_fork_in_child() -> None:

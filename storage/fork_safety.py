@@ -100,7 +100,7 @@ class _ForkState(threading.local):
 
 
 _connect_lock = threading.RLock()
-_connections: "weakref.WeakSet[ForkSafeConnection]" = weakref.WeakSet()
+_connections: weakref.WeakSet[ForkSafeConnection] = weakref.WeakSet()
 _fork_state = _ForkState()
 
 

@@ -72,7 +72,7 @@ class KeyValueBackend:
     def is_initialized(self) -> bool:
         return (self._directory / NAME_FILE).exists()
 
-    def create(self, schema: Schema, owner: Owner) -> "KeyValueDatabase":
+    def create(self, schema: Schema, owner: Owner) -> KeyValueDatabase:
         database = KeyValueDatabase(self, schema, owner.node)
         self._require_unused(database, owner)
         self._take_over()
@@ -83,7 +83,7 @@ class KeyValueBackend:
         database.start_empty()
         return database
 
-    def open(self, schema: Schema, owner: Owner) -> "KeyValueDatabase":
+    def open(self, schema: Schema, owner: Owner) -> KeyValueDatabase:
         database = KeyValueDatabase(self, schema, owner.node)
         self._verify(database, owner)
         if not self._read_only and not self._control:
@@ -96,7 +96,7 @@ class KeyValueBackend:
 
     # --- opening -----------------------------------------------------------------------------------------------------
 
-    def _require_unused(self, database: "KeyValueDatabase", owner: Owner) -> None:
+    def _require_unused(self, database: KeyValueDatabase, owner: Owner) -> None:
         self._check_format(self._read_control())
         # This owner's interrupted initialization leaves only rows that the next one overwrites.
         if database.read_owner() != owner and database.has_rows():
@@ -105,7 +105,7 @@ class KeyValueBackend:
                 "own store, so point --store at an empty one, or empty this one if its node has been replaced"
             )
 
-    def _verify(self, database: "KeyValueDatabase", owner: Owner) -> None:
+    def _verify(self, database: KeyValueDatabase, owner: Owner) -> None:
         control = self._read_control()
         self._check_format(control)
         if database.head_key not in control:

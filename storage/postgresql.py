@@ -99,7 +99,7 @@ _FOREIGN_SESSION_STATES: Final = ("26000", "42P05")
 """A prepared statement is missing or already exists, so the server session is not the one that prepared it."""
 
 
-def connect(url: PostgresqlUrl, **defaults: str) -> "psycopg.Connection[Any]":
+def connect(url: PostgresqlUrl, **defaults: str) -> psycopg.Connection[Any]:
     """Open an autocommit session. `defaults` are libpq parameters that the URL can override."""
     params: dict[str, Any] = {
         **_CONNECT_DEFAULTS,
@@ -110,7 +110,7 @@ def connect(url: PostgresqlUrl, **defaults: str) -> "psycopg.Connection[Any]":
     return psycopg.connect(make_conninfo(**params), autocommit=True)
 
 
-def _get_server_pid(session: "psycopg.Connection[Any]") -> int:
+def _get_server_pid(session: psycopg.Connection[Any]) -> int:
     ((pid,),) = session.execute("SELECT pg_backend_pid()", prepare=False).fetchall()
     return int(pid)
 
@@ -126,13 +126,13 @@ class PostgresqlStore:
     def is_initialized(self) -> bool:
         return self._positions.path.exists()
 
-    def create(self, schema: Schema, owner: Owner) -> "PostgresqlDatabase":
+    def create(self, schema: Schema, owner: Owner) -> PostgresqlDatabase:
         return self._connect(schema, owner, create=True)
 
-    def open(self, schema: Schema, owner: Owner) -> "PostgresqlDatabase":
+    def open(self, schema: Schema, owner: Owner) -> PostgresqlDatabase:
         return self._connect(schema, owner, create=False)
 
-    def _connect(self, schema: Schema, owner: Owner, *, create: bool) -> "PostgresqlDatabase":
+    def _connect(self, schema: Schema, owner: Owner, *, create: bool) -> PostgresqlDatabase:
         # The check needs a second connection, and a pool may have room for only the two that the node keeps open.
         check_pooling, self._has_connected = not self._has_connected, True
         return PostgresqlDatabase(self._url, schema, owner, self._positions, create=create, check_pooling=check_pooling)
@@ -405,7 +405,7 @@ class PostgresqlDatabase(SqlDatabase):
 class _QmarkConnection:
     """Adapts a psycopg connection to `SqlConnection`, whose statements use `?` placeholders."""
 
-    def __init__(self, session: "psycopg.Connection[Any]") -> None:
+    def __init__(self, session: psycopg.Connection[Any]) -> None:
         self._session = session
 
     def execute(self, statement: str, parameters: Sequence[Any] = ()) -> SqlCursor:

@@ -48,8 +48,8 @@ def copy_to_sqlite(url: PostgresqlUrl, schemas: Iterable[Schema], target: Path) 
         raise StorageFailed(f"cannot read {url}: {reason}; start the server or correct --store") from error
 
 
-def _copy_schema(session: "psycopg.Connection[Any]", url: PostgresqlUrl, schema: Schema, path: Path) -> int:
-    def select(columns: str, table: str) -> "psycopg.Cursor[Any]":
+def _copy_schema(session: psycopg.Connection[Any], url: PostgresqlUrl, schema: Schema, path: Path) -> int:
+    def select(columns: str, table: str) -> psycopg.Cursor[Any]:
         return session.cursor(binary=True).execute(f"SELECT {columns} FROM lessor_{schema.kind}.{table}")  # noqa: S608 - constants
 
     applied = {name for (name,) in select("name", "migrations")}

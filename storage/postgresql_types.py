@@ -49,7 +49,7 @@ class _TextLoader(Loader):
         return unescape_nul(bytes(data).decode())
 
 
-def register_types(session: "psycopg.Connection[Any]") -> None:
+def register_types(session: psycopg.Connection[Any]) -> None:
     session.adapters.register_dumper(int, Int8BinaryDumper)
     session.adapters.register_dumper(str, _TextDumper)
     session.adapters.register_loader("text", _TextLoader)

@@ -6,15 +6,13 @@ The value may contain a password, so no error message repeats more of it than th
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 from urllib.parse import unquote
+lazy from importlib import metadata  # slow to import, and most nodes have no custom store
 
 from ..core.errors import BadRequest
 from ..store import ENTRY_POINT_GROUP, StoreFactory
 from .postgresql_url import EXAMPLE, PostgresqlUrl
-
-if TYPE_CHECKING:
-    from importlib.metadata import EntryPoint
 
 _DOTTED_NAME: Final = r"[^\W\d]\w*(?:\.[^\W\d]\w*)*"
 _STORE_NAME: Final = re.compile(rf"\w[\w.-]*|{_DOTTED_NAME}:{_DOTTED_NAME}")
@@ -83,9 +81,7 @@ class CustomStore:
             )
         return factory
 
-    def _find_entry_point(self) -> "EntryPoint":
-        from importlib import metadata  # noqa: PLC0415 - slow to import, and most nodes have no custom store
-
+    def _find_entry_point(self) -> metadata.EntryPoint:
         if ":" in self.name:
             return metadata.EntryPoint(self.name, self.name, ENTRY_POINT_GROUP)
         installed = metadata.entry_points(group=ENTRY_POINT_GROUP)

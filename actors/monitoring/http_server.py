@@ -135,7 +135,7 @@ class MonitoringServer:
             return method, Page(b"internal error; see the node's log\n", HTTPStatus.INTERNAL_SERVER_ERROR)
 
 
-_listeners: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
+_listeners: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 
 
 def _after_fork_in_child() -> None:

@@ -3,7 +3,7 @@
 import socket
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ...core.diagnostics.conditions import ConditionKind, prevents_readiness
 from ...core.diagnostics.diagnosis import Vitals, diagnose_starting, diagnose_unresponsive
@@ -17,9 +17,9 @@ from ..node import Node
 from ..proposer import ProposerActor
 from .page import Page
 
-if TYPE_CHECKING:  # they are slow to import, and many nodes have no monitoring port
-    from .http_server import MonitoringServer
-    from .metrics import Metrics
+# These are slow to import, and many nodes have no monitoring port. `serve` loads both before their thread starts.
+lazy from .http_server import MonitoringServer
+lazy from .metrics import Metrics
 
 
 class Monitor:
@@ -32,10 +32,8 @@ class Monitor:
         self._roles: dict[Role, Any] = {}
         self._metrics: Metrics | None = None
 
-    def serve(self, listener: socket.socket) -> "MonitoringServer":
+    def serve(self, listener: socket.socket) -> MonitoringServer:
         """Serve the pages until the returned server is closed."""
-        from .http_server import MonitoringServer  # noqa: PLC0415 - see above
-
         self._load_metrics()  # now, so that no request waits for it
         pages = {"/metrics": self.metrics, "/livez": self.live, "/readyz": self.ready, "/leaderz": self.leading}
         return MonitoringServer(listener, pages)
@@ -110,9 +108,7 @@ class Monitor:
         metrics = self._load_metrics()
         return Page(metrics.render(), content_type=metrics.content_type)
 
-    def _load_metrics(self) -> "Metrics":
-        from .metrics import Metrics  # noqa: PLC0415 - see above
-
+    def _load_metrics(self) -> Metrics:
         if self._metrics is None:
             self._metrics = Metrics(self._node.counters, self._roles, self.conditions)
         return self._metrics

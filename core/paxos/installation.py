@@ -6,7 +6,7 @@ in the meantime, because the lease tables cannot save it.
 """
 
 from collections.abc import Callable, Generator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from .. import limits
 from ..effects import Effects
@@ -16,8 +16,6 @@ from ..state.machine import StateMachine
 from ..state.persistence.snapshot_reader import read_snapshot
 from ..state.quotas.size import record_bytes
 from ..wire.messages import BeginInstall, DropRecords, StageRecords
-
-T = TypeVar("T")
 
 type _Slices[T] = Generator[None, None, T]
 
@@ -71,7 +69,7 @@ class Installation:
             yield  # the commit gets a turn of its own
         return state
 
-    def _track(self, steps: Steps[T], total: int, end_percent: int, weight: int = 1) -> _Slices[T]:
+    def _track[T](self, steps: Steps[T], total: int, end_percent: int, weight: int = 1) -> _Slices[T]:
         """Group a stage's steps into slices. They add up to about `total` units, of `weight` bytes each."""
         start_percent, done = self.percent, 0
         while True:

@@ -17,7 +17,7 @@ import types
 import typing
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import cbor2
 
@@ -26,7 +26,6 @@ from ..ballot import Ballot
 from ..errors import Malformed
 from ..value import value
 
-T = TypeVar("T")
 Packer = Callable[[Any], Any]
 Unpacker = Callable[[Any], Any]
 
@@ -103,7 +102,7 @@ def cache_recurring[T](function: Callable[..., T]) -> Callable[..., T]:
     return lambda items, *rest: cached(_Same(items), *rest) if len(items) > _INLINE_MAX else function(items, *rest)
 
 
-def wire(code: int, *, added: int = 0) -> Callable[[type[T]], type[T]]:
+def wire[T](code: int, *, added: int = 0) -> Callable[[type[T]], type[T]]:
     """Register a dataclass under the code that identifies it in messages and files. Released codes are never reused.
 
     `added` is the number of trailing fields added since the class was first released. Each must have a default.
@@ -151,7 +150,7 @@ _GLOBALS: Final[dict[str, Any]] = {
 """The globals available to the expressions of a `_FieldCodec`."""
 
 
-def _inspect(cls: type) -> tuple[dict[str, "_FieldCodec"], dict[str, Any]]:
+def _inspect(cls: type) -> tuple[dict[str, _FieldCodec], dict[str, Any]]:
     """Return the codecs and the defaults of a class's fields, by name."""
     fields = dataclasses.fields(cls)
     defaults = {field.name: field.default for field in fields if field.default is not dataclasses.MISSING}
@@ -193,7 +192,7 @@ def _compile_unpack(cls: type, *, trusted: bool) -> Unpacker:
     return _compile("unpack", [*lines, "    return _value"], names)
 
 
-def _default_tails(fields: dict[str, "_FieldCodec"], defaults: dict[str, Any]) -> dict[int, list[Any]]:
+def _default_tails(fields: dict[str, _FieldCodec], defaults: dict[str, Any]) -> dict[int, list[Any]]:
     """Map each valid length of a list with omitted fields to the packed defaults that must be appended."""
     plain = {name: int(value) if isinstance(value, enum.IntEnum) else value for name, value in defaults.items()}
     packed = ", ".join(_fill(fields[name].pack, f"_plain[{name!r}]") for name in defaults)

@@ -20,7 +20,7 @@ class _Host(NamedTuple):
     is_trusted: bool
     """Whether the directory is on one of its own disks. Others may still have mounted it, as a virtual machine does."""
 
-    def excludes(self, other: "_Host") -> bool:
+    def excludes(self, other: _Host) -> bool:
         """Return whether the two may be different hosts whose file locks do not meet.
 
         A reboot changes only the boot ID, and a new container only the name. A disk is never local to two hosts at

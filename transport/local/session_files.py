@@ -47,7 +47,7 @@ def _seal(fd: int, origin: bytes) -> bytes:
     return b"%s %d %d\n" % (origin, stat.st_dev, stat.st_ino) if origin else b"%d\n" % stat.st_ino
 
 
-def create_local_file(folder: Path, attachment: Attachment) -> "SessionFile":
+def create_local_file(folder: Path, attachment: Attachment) -> SessionFile:
     require_reliable_locks(folder)
     return SessionFile(_to_path(folder, attachment), 0o644)  # the node may be another user; the folder keeps others out
 

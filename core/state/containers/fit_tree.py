@@ -20,7 +20,7 @@ class FitTree(NamedTuple):
     claim: int  # the highest number in this subtree
     bounds: list[tuple[int, int]]  # by falling deadline and rising slack
     height: int = 0  # how many low bits of its numbers may differ
-    children: tuple["FitTree", ...] = ()  # none, or the earlier and the later half
+    children: tuple[FitTree, ...] = ()  # none, or the earlier and the later half
 
 
 def insert(tree: FitTree | None, leaf: FitTree) -> FitTree:

@@ -2,11 +2,9 @@
 
 from collections import OrderedDict
 from collections.abc import Container, Iterator, MutableMapping
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from .sorted_set import SortedSet
-
-V = TypeVar("V")
 
 
 class Shortlist(NamedTuple):
@@ -18,7 +16,7 @@ class Shortlist(NamedTuple):
     rejoined: int  # how many of that generation's returns it includes
 
 
-class AppendQueue(OrderedDict[int, V]):
+class AppendQueue[V](OrderedDict[int, V]):
     """A queue that claims join only at its end."""
 
     shortlist: Shortlist | None = None
@@ -27,7 +25,7 @@ class AppendQueue(OrderedDict[int, V]):
         return self
 
 
-class SortedQueue(MutableMapping[int, V]):
+class SortedQueue[V](MutableMapping[int, V]):
     """A slower queue, to which an earlier claim can return."""
 
     __slots__ = ("_items", "_order", "shortlist")
@@ -62,7 +60,7 @@ class SortedQueue(MutableMapping[int, V]):
         return self._items
 
     @staticmethod
-    def accepting(number: int, queue: "ClaimQueue[V]") -> "ClaimQueue[V]":
+    def accepting(number: int, queue: ClaimQueue[V]) -> ClaimQueue[V]:
         """Return a sorted queue, or a copy of it, that stays sorted when `number` is added."""
         if not (queue and isinstance(queue, AppendQueue) and number < next(reversed(queue))):
             return queue
@@ -72,4 +70,4 @@ class SortedQueue(MutableMapping[int, V]):
         return copy
 
 
-ClaimQueue = AppendQueue[V] | SortedQueue[V]
+type ClaimQueue[V] = AppendQueue[V] | SortedQueue[V]

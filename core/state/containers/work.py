@@ -1,11 +1,9 @@
 """Counts the work of a query, and splits long loops into slices. See `queries.scheduler`."""
 
 from collections.abc import Generator, Iterator, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from ... import limits
-
-T = TypeVar("T")
 
 type Sliced[T] = Generator[None, None, T]
 """A computation that yields between slices. Log entries may be applied at each yield, so it must not be in the middle
@@ -39,7 +37,7 @@ class Meter:
         """Return whether a scan should end its page early, even though it has not reached its limit of records."""
         return self.work >= limits.QUERY_SLICE_WORK_MAX
 
-    def split(self, items: Sequence[T], cost: int = 1) -> Iterator[Sequence[T]]:
+    def split[T](self, items: Sequence[T], cost: int = 1) -> Iterator[Sequence[T]]:
         """Split the items into slices, charging `cost` for each item. The caller should yield after each slice."""
         size = max(1, limits.QUERY_WORK_PER_TURN // cost)
         for start in range(0, len(items), size):

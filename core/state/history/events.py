@@ -173,7 +173,7 @@ class History:
             self._items.appendleft(item)
             revision -= count_events(item)
 
-    def inherit(self, earlier: "History", revision: int) -> None:
+    def inherit(self, earlier: History, revision: int) -> None:
         """Prepend the events that the node had before it installed a snapshot, if there is no gap in between."""
         start = revision_before(self._items[0]) if self._items else revision
         own = [item for item in earlier.after(0) if item.revision <= start]
