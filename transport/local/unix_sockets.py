@@ -1,6 +1,7 @@
 """The Unix sockets inside a local directory. Their file permissions are the only access control."""
 
 import _socket
+import atexit
 import os
 import sys
 import weakref
@@ -24,6 +25,13 @@ class _Alias(str):  # noqa: SLOT000 - it needs weak references
     """An address that names its folder by a shorter path, which exists for as long as this object lives."""
 
 
+_removals: dict[int, tuple[weakref.ref[_Alias], Callable[[], None], int]] = {}
+"""How to remove each alias, and in which process, by the ID of its reference: a forked child may reuse the text.
+
+The exit handler of `weakref.finalize` would fail if another thread added or ended one meanwhile.
+"""
+
+
 def find_address(folder: Path) -> str:
     """Return the address of the gateway's socket in `folder`, or "" if this platform has none, or raise OSError."""
     if sys.platform == "win32":
@@ -39,14 +47,22 @@ def find_address(folder: Path) -> str:
         short.symlink_to(folder)
         remove = partial(short.unlink)
     alias = _Alias(f"{UNIX_SCHEME}{short / _GATEWAY}")
-    weakref.finalize(alias, _remove_alias, remove, os.getpid())
+    reference = weakref.ref(alias, _remove_alias)
+    _removals[id(reference)] = reference, remove, os.getpid()
     return alias
 
 
-def _remove_alias(remove: Callable[[], None], pid: int) -> None:
-    if os.getpid() == pid:  # not in a forked child, which may have reused the descriptor
-        with suppress(OSError):
+def _remove_alias(reference: weakref.ref[_Alias]) -> None:
+    with suppress(KeyError, OSError):
+        _, remove, pid = _removals.pop(id(reference))
+        if os.getpid() == pid:  # not in a forked child, which may have reused the descriptor
             remove()
+
+
+@atexit.register
+def _remove_aliases() -> None:
+    for reference, _, _ in _removals.copy().values():
+        _remove_alias(reference)
 
 
 def list_paths(folder: Path) -> list[Path]:
