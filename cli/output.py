@@ -1,7 +1,6 @@
 """Output helpers: JSON, listings, durations, confirmation prompts and terminal colours."""
 
 import argparse
-import base64
 import codecs
 import json
 import os
@@ -10,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, TextIO
+lazy import base64
 
 from ..client.ops.formatting import format_duration as format_duration  # noqa: PLC0414 - re-exported
 from ..client.ops.formatting import pluralize as pluralize  # noqa: PLC0414

@@ -1,11 +1,12 @@
 """Formats tables. On a terminal they are made to fit its width; in a pipe or a file, every row is one complete line."""
 
-import shutil
 import sys
-import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
 from typing import Any, Final, NamedTuple
+lazy import unicodedata
+
+from .process import read_terminal_width
 
 GAP: Final = "  "
 ELLIPSIS: Final = "…"
@@ -47,7 +48,7 @@ def format_table(
     columns = _build_columns(header, rows, set(align_right))
     if not sys.stdout.isatty() or header[-1] in SENTENCE_HEADINGS:
         return _render(columns, indent)
-    width = shutil.get_terminal_size().columns - len(indent)
+    width = read_terminal_width() - len(indent)
     parts = [_shrink(part, width) for part in _split(columns, width)]
     blocks = [_render(part, indent) for part in parts]
     if any(column.is_name and column not in columns for part in parts for column in part):

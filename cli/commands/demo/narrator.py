@@ -1,11 +1,11 @@
 """The demo's output: one line per step and, on a terminal, a live progress line."""
 
-import shutil
 import sys
 from collections.abc import Sequence
 from typing import Final, TextIO
 
 from ...output import colourize, supports_colour
+from ...process import read_terminal_width
 
 LABEL_WIDTH: Final = 11
 UNICODE_BARS: Final = " ▁▂▃▄▅▆▇█"
@@ -41,7 +41,7 @@ class Narrator:
     def update_progress(self, text: str, counts: Sequence[int]) -> None:
         """Redraw the progress line with `text`, followed by as many of the latest counts as fit."""
         if self._progress_enabled:
-            width = shutil.get_terminal_size().columns - 1
+            width = read_terminal_width() - 1
             room = max(0, width - LABEL_WIDTH - len(text) - 5)
             line = f"  {'':{LABEL_WIDTH}}{text}   {self.sparkline(counts[-room:] if room else [])}"[:width]
             self._stream.write(CLEAR_LINE + self._style(line, "dim"))
