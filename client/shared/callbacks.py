@@ -16,7 +16,7 @@ Callbacks = Iterable[Callable[[], object]]
 @functools.cache
 def import_traceback_modules() -> None:
     """Import what logging a callback's exception may need, because our threads must not; see `platforms/native.py`."""
-    for name in ("unicodedata", "_suggestions", "_colorize"):
+    for name in ("ast", "linecache", "textwrap", "tokenize", "unicodedata", "_suggestions", "_colorize"):
         with suppress(ImportError):  # two of them are private to CPython
             import_module(name)
 

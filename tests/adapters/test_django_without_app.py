@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 
-def run_program(name: str, *arguments: str) -> Any:
+def run_program(name: str, *arguments: str, options: tuple[str, ...] = ()) -> Any:
     """Return what a program prints as JSON."""
     done = subprocess.run(
-        [sys.executable, Path(__file__).with_name("programs") / name, *arguments],
+        [sys.executable, *options, Path(__file__).with_name("programs") / name, *arguments],
         capture_output=True,
         text=True,
         timeout=120,
@@ -34,3 +34,11 @@ def test_the_checks_need_no_app(node: Any) -> None:
         "in a test": dict.fromkeys(uses, "works"),
         "setting": ["ImproperlyConfigured"] * 2,
     }
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", ["normal", "all"])
+def test_the_first_lock_of_a_process_sees_its_writes(namespace_url: str, mode: str) -> None:
+    """An import installs the check, so it must not wait until the release asks for the writes."""
+    options = ("-X", f"lazy_imports={mode}")
+    assert run_program("django_first_lock.py", namespace_url, options=options) == "LockMisused"

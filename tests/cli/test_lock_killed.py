@@ -16,6 +16,7 @@ from lessor.transport.local.directory import LocalDirectory
 
 from ..support.platforms import needs_linux
 from ..support.processes import has_process_exited, process_state
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until, run_process
 from .test_lock_descendants import STEP, Job, is_pending, list_children
@@ -84,9 +85,11 @@ runpy.run_module("lessor", run_name="__main__")
 """
 
 
-def test_the_guard_needs_no_import(service: str) -> None:
+@pytest.mark.parametrize("mode", mostly_slow(["normal", "all"]))
+def test_the_guard_needs_no_import(service: str, mode: str) -> None:
     """An upgrade may have removed the library by then, and another thread may have held a lock of it at the fork."""
-    with start(*lock(service), "sh", "-c", SCRIPT, options=("-c", REFUSE_IMPORTS_AFTER_A_FORK)) as (process, pids):
+    options = ("-X", f"lazy_imports={mode}", "-c", REFUSE_IMPORTS_AFTER_A_FORK)
+    with start(*lock(service), "sh", "-c", SCRIPT, options=options) as (process, pids):
         process.kill()
         wait_for_exits(pids)
 

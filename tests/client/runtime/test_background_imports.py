@@ -3,34 +3,61 @@
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from lessor.transport.local.directory import LocalDirectory
 
-from ...support.children import read_program
+from ...support.tiers import mostly_deep
 
 pytestmark = pytest.mark.slow
 
+PROGRAM = Path(__file__).with_name("programs") / "background_imports.py"
 
-def list_imports(endpoints, tmp_path):
-    (program := tmp_path / "program.py").write_text(read_program(__file__, "background_imports.py"), encoding="utf-8")
-    environment = os.environ | {"LESSOR_SESSION_DIR": str(tmp_path / "sessions"), "LESSOR_IDLE_TIMEOUT": "60"}
-    command = [sys.executable, str(program), endpoints]
-    return subprocess.check_output(command, env=environment, text=True, timeout=120).splitlines()
-
-
-def test_a_client_of_a_named_host(namespace_url, tmp_path):
-    assert list_imports(namespace_url.replace("127.0.0.1", "localhost"), tmp_path) == []
+APIS, MODES = ("blocking", "asyncio"), ("normal", "all")
+SETUPS = mostly_deep([(api, mode) for api in APIS for mode in MODES], [("blocking", "all"), ("asyncio", "normal")])
+SCENES = ("plain", "outage", "unusable_directory", "feed", "keeper", "recipes", "failed_callback", "spread")
 
 
-def test_a_client_of_a_local_directory(tmp_path):
+@pytest.fixture
+def list_imports(tmp_path):
+    def play(endpoints, api, mode, *scenes):
+        environment = os.environ | {"LESSOR_SESSION_DIR": str(tmp_path / "sessions"), "LESSOR_IDLE_TIMEOUT": "60"}
+        command = [sys.executable, "-X", f"lazy_imports={mode}", PROGRAM, endpoints, api, *scenes]
+        return subprocess.check_output(command, env=environment, text=True, timeout=120).splitlines()
+
+    return play
+
+
+@pytest.mark.parametrize(("api", "mode"), SETUPS)
+def test_a_client_of_a_named_host(list_imports, namespace_url, api, mode):
+    assert list_imports(namespace_url.replace("127.0.0.1", "localhost"), api, mode, *SCENES) == []
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("scene", SCENES)
+@pytest.mark.parametrize("api", APIS)
+@pytest.mark.parametrize("mode", MODES)
+def test_no_feature_relies_on_the_imports_of_another(list_imports, namespace_url, api, mode, scene):
+    assert list_imports(namespace_url, api, mode, scene) == []
+
+
+@pytest.mark.xfail(raises=AssertionError, reason="logging the traceback imports modules that are too slow to preload")
+@pytest.mark.parametrize(("api", "mode"), SETUPS)
+def test_a_client_whose_engine_fails(list_imports, namespace_url, api, mode):
+    assert list_imports(namespace_url, api, mode, "failed_engine") == []
+
+
+@pytest.mark.parametrize(("api", "mode"), SETUPS)
+def test_a_client_of_a_local_directory(list_imports, tmp_path, api, mode):
     directory = LocalDirectory(tmp_path.resolve() / "locks")
     try:
-        assert list_imports(f"local:{directory.path}", tmp_path) == []
+        assert list_imports(f"local:{directory.path}", api, mode, *SCENES) == []
     finally:
         directory.stop(retire=True)
 
 
-def test_an_embedded_node_with_keys(tmp_path):
-    assert list_imports("embedded", tmp_path) == []
+@pytest.mark.parametrize(("api", "mode"), SETUPS)
+def test_an_embedded_node_with_keys(list_imports, api, mode):
+    assert list_imports("embedded", api, mode, "monitoring", *SCENES, "failed_node") == []
