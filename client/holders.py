@@ -31,6 +31,8 @@ class ClaimDenied(Refused):
     It is the requested holder if that holder's lease cannot be made to last for the duration.
     """
 
+    __module__ = "lessor"
+
     def __init__(self, holder: str, why: str = "") -> None:
         detail = f": {why}" if why else ""
         super().__init__(f"the lease is held by {holder!r}{detail}" if holder else f"the lease is unavailable{detail}")

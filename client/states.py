@@ -16,6 +16,8 @@ class LeaseState(enum.Enum):
 class Loss(enum.Enum):
     """The reason a lease was lost."""
 
+    __module__ = "lessor"  # it is pickled with `LeaseLost`
+
     EXPIRED = "expired"
     UNREACHABLE = "unreachable"
     ENDED = "ended by the service"

@@ -5,7 +5,7 @@
 >>> gate.admit("nightly-report", 6)
 Traceback (most recent call last):
     ...
-lessor.fencing.gate.StaleToken: token 6 for 'nightly-report' is stale: the newest one is 7
+lessor.fencing.StaleToken: token 6 for 'nightly-report' is stale: the newest one is 7
 """
 
 from .confirm import LeaseValidator, PoisonedFence, TokenNotHeld

@@ -19,6 +19,8 @@ class TokenNotHeld(StaleToken):
     A pinned lease counts as held. The guard's client need not be the holder, but must be in the lock's namespace.
     """
 
+    __module__ = "lessor.fencing"
+
     def __init__(self, name: str, token: int, newest: int, reason: str) -> None:
         super().__init__(name, token, newest)
         self._reason = reason
@@ -32,6 +34,8 @@ class PoisonedFence(StaleToken):
 
     That one was not granted for this lock, or the service has forgotten it because it was reverted to a snapshot.
     """
+
+    __module__ = "lessor.fencing"
 
     def __str__(self) -> str:
         return (

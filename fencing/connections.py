@@ -23,6 +23,8 @@ _USE_ADAPTER: Final = "use lessor.adapters.sqlalchemy.lock_transaction"
 class NoTransaction(LessorError):
     """The connection is in autocommit mode, so checking the token would not protect any writes."""
 
+    __module__ = "lessor.fencing"
+
 
 class DbApiConnection(Protocol):
     """The methods of a DB-API 2.0 connection (PEP 249) that the guard uses."""

@@ -16,6 +16,8 @@ _MISSING_TABLE: Final = frozenset({"42P01", 1146})
 class StaleSnapshot(GuardBusy):
     """The transaction's snapshot may lack a previous holder's writes. Roll it back, and retry it from the start."""
 
+    __module__ = "lessor.fencing"
+
     def __init__(self, name: str) -> None:
         super().__init__(name)  # pass the argument through so that the error can be pickled
         self.name = name

@@ -17,6 +17,8 @@ class StaleToken(LessorError):
     `token` is the rejected token, and `newest` is the highest one.
     """
 
+    __module__ = "lessor.fencing"
+
     def __init__(self, name: str, token: int, newest: int) -> None:
         super().__init__(name, token, newest)  # pass the arguments through so that the error can be pickled
         self.name = name
@@ -29,6 +31,8 @@ class StaleToken(LessorError):
 
 class GuardBusy(LessorError):
     """The guard timed out, could not reach the service, or cannot track any more names. Nothing was written."""
+
+    __module__ = "lessor.fencing"
 
 
 class HasToken(Protocol):

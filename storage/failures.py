@@ -21,6 +21,7 @@ class StorageFailed(LessorError):
     the operating system reports a lost page only once, so the retry would appear to succeed.
     """
 
+    __module__ = "lessor"
     indefinite = True
 
     cause = ""
@@ -33,6 +34,8 @@ class StorageForbidden(StorageFailed):
 
 class DirectoryInUse(ForeignDatabase):
     """Another process has the data directory open, possibly a previous run of this node that is still exiting."""
+
+    __module__ = "lessor"
 
 
 class UnfinishedRestore(ForeignDatabase):

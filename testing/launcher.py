@@ -32,6 +32,8 @@ LOG_TAIL_LINES: Final = 5
 class ClusterFailed(LessorError):
     """A node crashed or failed to start, or a wait timed out. The message includes the tail of any node logs."""
 
+    __module__ = "lessor.testing"
+
 
 class NodeHandle(Protocol):
     """Controls one node, which runs either in this process or in a child process."""

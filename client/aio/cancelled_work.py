@@ -1,4 +1,4 @@
-"""Warns when shielded work is cancelled all the same. Released pickles name this module, so it cannot move."""
+"""Warns when shielded work is cancelled all the same."""
 
 import asyncio
 from collections.abc import Awaitable

@@ -5,7 +5,6 @@ import gc
 import io
 import json
 import os
-import pickle
 import sqlite3
 import subprocess
 import sys
@@ -297,12 +296,6 @@ def test_a_directory_of_release_0_14_opens_and_its_tokens_can_be_reset(kind, tmp
     assert token_file.read_bytes() == b"71\n"
     token_file.unlink()
     assert service.request(3) == 200
-
-
-def test_a_middleware_that_was_pickled_without_the_option_drains(tmp_path):
-    middleware = FencingMiddleware(ignore, FileGate(tmp_path))
-    del middleware._checker._drain
-    assert pickle.loads(pickle.dumps(middleware))._checker.is_waited_for("PUT")
 
 
 @pytest.mark.slow

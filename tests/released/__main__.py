@@ -7,7 +7,7 @@ from pathlib import Path
 from lessor.core.release import __version__
 
 from ..support.environment import remove_product_variables
-from . import breaks, examples, names, pickles
+from . import breaks, errors, examples, names
 
 
 def keeps_the_last_release_working() -> bool:
@@ -18,14 +18,14 @@ def keeps_the_last_release_working() -> bool:
 
 def main() -> None:
     # Either mistake would let the new record hide a break.
-    if __version__ == pickles.find_record().name:
+    if __version__ == errors.find_record().stem:
         sys.exit(f"{__version__} is already recorded; set the new version, or restore the earlier record with Git")
     if not keeps_the_last_release_working():
         sys.exit("nothing was recorded; repair what fails above, or list it in tests/released/breaks.toml")
     remove_product_variables()
     names.write_record()
     examples.write_record(__version__)
-    pickles.write_record(__version__)
+    errors.write_record(__version__)
     breaks.clear_record()
 
 

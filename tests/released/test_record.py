@@ -5,11 +5,12 @@ import shutil
 
 import pytest
 
+import lessor
 from lessor.core.release import __version__
 
 from ..docs.manual import PAGES, Example
 from . import __main__ as recorder
-from . import breaks, examples, names, pickles, test_examples, test_names, test_pickles
+from . import breaks, errors, examples, names, test_errors, test_examples, test_names
 from .breaks import Break
 
 CHANGELOG = """# Changelog
@@ -40,13 +41,11 @@ def list_labels():
     yield from names.read_record()
     yield from (f"example {block.line}" for block in examples.read_record() if block.language == "python")
     yield from (f"command line {line}" for line in examples.read_command_lines())
-    yield from (f"pickled name {name}" for name in pickles.read_names())
-    for path in pickles.find_record().glob("*.bin"):
-        yield from (f"pickle {label}" for label in pickles.read_pickles(path))
+    yield from (f"pickled error {name}" for name in errors.read_record())
 
 
 def test_the_last_release_is_recorded():
-    recorded = {examples.find_record().stem, pickles.find_record().name}
+    recorded = {examples.find_record().stem, errors.find_record().stem}
     assert recorded == {__version__}, "run `python -m tests.released`; see docs/internals/releasing.md"
 
 
@@ -77,12 +76,12 @@ def test_other_text_of_the_changelog_is_no_step(step, list_break):
 
 
 def test_a_pattern_must_match_a_whole_label(list_break):
-    used = [r"name lessor\.lock", r"example \d+", "command line lessor .*", "pickle .*/lock", "pickled name .*:Lock"]
+    used = [r"name lessor\.lock", r"example \d+", "command line lessor .*", "pickled error .*Lost"]
     list_break(*used, "name lessor", "example 0")
     assert breaks.list_unused_patterns(list_labels()) == ["name lessor", "example 0"]
 
 
-@pytest.fixture(params=["name", "example", "command line", "pickle", "pickled name"])
+@pytest.fixture(params=["name", "example", "command line", "pickled error"])
 def case(request, monkeypatch, tmp_path):
     """A label, and a function that runs the real test on a record in which that thing either works or is broken."""
 
@@ -99,26 +98,18 @@ def case(request, monkeypatch, tmp_path):
         monkeypatch.setattr(examples, "read_command_lines", lambda: ["lessor ls" if works else "lessor ls --gone"])
         test_examples.test_the_command_lines_are_still_valid(monkeypatch)
 
-    def check_pickle(works):
-        label, (node, observer) = "blocking/block/lock", map(request.getfixturevalue, ("node", "observer"))
-        data = pickle.dumps(observer.lock("x")) if works else b"clessor\ngone\n."
-        test_pickles.test_a_released_pickle_works(label, data, node, observer, request)
-
-    def check_pickled_name(works):
-        monkeypatch.setattr(pickles, "read_names", lambda: ["lessor:lock" if works else "lessor:gone"])
-        test_pickles.test_every_name_that_a_pickle_needs_exists()
+    def check_pickled_error(works):
+        data = pickle.dumps(lessor.BadRequest("text")) if works else b"clessor\ngone\n."
+        monkeypatch.setattr(errors, "read_record", lambda: {"lessor.BadRequest": data})
+        test_errors.test_the_errors_of_the_last_release_load()
 
     checks = {
         "name": check_name,
         "example": check_example,
         "command line": check_command_line,
-        "pickle": check_pickle,
-        "pickled name": check_pickled_name,
+        "pickled error": check_pickled_error,
     }
     return f"{request.param} .+", checks[request.param]
-
-
-observer = test_pickles.observer
 
 
 @pytest.mark.slow
@@ -139,7 +130,7 @@ def test_only_what_is_listed_may_fail_and_it_must(case, list_break):
 def copy(tmp_path, monkeypatch):
     """A copy of the record, with one break and a name that is gone. The recorder uses it instead of the real one."""
     folder = shutil.copytree(names.RECORD.parent, tmp_path / "released")
-    for module, name in [(names, "RECORD"), (breaks, "RECORD"), (examples, "FOLDER"), (pickles, "FOLDER")]:
+    for module, name in [(names, "RECORD"), (breaks, "RECORD"), (examples, "FOLDER"), (errors, "FOLDER")]:
         monkeypatch.setattr(module, name, folder / getattr(module, name).name)
     with names.RECORD.open("a") as lines, breaks.RECORD.open("a") as listed:
         lines.write("name gone\n")
@@ -149,7 +140,7 @@ def copy(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(
     ("version", "works", "advice"),
-    [(pickles.find_record().name, True, "set the new version"), ("99.0.0", False, "breaks.toml")],
+    [(errors.find_record().stem, True, "set the new version"), ("99.0.0", False, "breaks.toml")],
 )
 def test_recording_cannot_hide_a_break(version, works, advice, copy, monkeypatch):
     monkeypatch.setattr(recorder, "__version__", version)
@@ -166,7 +157,7 @@ def test_a_release_replaces_the_record(copy, monkeypatch):
     monkeypatch.setattr(recorder, "keeps_the_last_release_working", lambda: True)
     recorder.main()
     assert examples.find_record() == copy / "examples" / "99.0.0.txt"
-    assert pickles.find_record() == copy / "pickles" / "99.0.0"
+    assert errors.find_record() == copy / "errors" / "99.0.0.bin"
     assert {"name lessor.lock", "name gone"} & names.read_record() == {"name lessor.lock"}
     assert breaks.read_record() == []
     assert breaks.RECORD.read_text().startswith("# ")

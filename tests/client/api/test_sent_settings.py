@@ -15,8 +15,8 @@ import pytest
 import lessor
 from lessor.client.shared import client_ref, settings
 
-from ...released import samples
 from ...support.tiers import mostly_slow
+from .. import pickle_samples as samples
 
 APIS = {"blocking": lessor, "asyncio": lessor.aio}
 

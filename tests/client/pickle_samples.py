@@ -1,6 +1,5 @@
 """One object of each kind that a program can pickle, with each option that changes what its pickle contains.
 
-The saved pickles refer to `name_of`, `cost_of` and `on_lost`, so keep those.
 Every lock is on "x" or below it.
 """
 
@@ -9,9 +8,6 @@ import lessor.aio
 import lessor.recipes
 
 from ..support.once import make_once
-
-DATABASE = "<database>"
-"""Stands for the alias of a Django database."""
 
 
 def name_of(key):
@@ -105,11 +101,11 @@ def make_recipes(api):
     }
 
 
-def make_transactions():
+def make_transactions(alias):
     """Return a locked transaction with a fixed name, and one with a name function."""
     from lessor.adapters.django import locked_transaction
 
-    return locked_transaction("x", using=DATABASE), locked_transaction(name_of, using=DATABASE)
+    return locked_transaction("x", using=alias), locked_transaction(name_of, using=alias)
 
 
 def make_function(api, kind, *, generator=False):
