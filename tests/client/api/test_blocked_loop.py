@@ -40,6 +40,10 @@ async def resume(own):
     return await own.resume((await own.acquire("x")).ticket())
 
 
+async def drop(own):
+    await own.acquire("x")
+
+
 HOLDS = {
     "lock": lambda own: acquire(own.lock("x")),
     "default lock": lambda _: acquire(lessor.aio.lock("x")),
@@ -49,6 +53,7 @@ HOLDS = {
     "acquire": lambda own: own.acquire("x"),
     "try_acquire": lambda own: own.try_acquire("x"),
     "resume": resume,
+    "a lease that was dropped": drop,
     "exit stack": enter_stack,
 }
 
