@@ -6,6 +6,7 @@ A grant is aged by moving the client's estimate of its deadline, which the next 
 import asyncio
 import itertools
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
@@ -13,7 +14,9 @@ import lessor
 from lessor.client import clock
 from lessor.client.sansio.acquire import AcquireTable
 from lessor.client.sansio.held_leases import HeldLeases
+from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared import waiting
+from lessor.client.shared.lease import BaseLease
 
 from ...support.tiers import mostly_slow
 from .test_conformance import api, call, scenario  # noqa: F401 - `api` is a fixture
@@ -132,6 +135,30 @@ async def test_a_resumed_lease_is_renewed_before_its_work_starts(api, monkeypatc
     ticket = api.observer.acquire("x", ttl=TTL).ticket()
     age_grants(monkeypatch, age_deadlines)
     assert (await call(api.client.resume, ticket)).remaining() > TTL / 3
+
+
+@pytest.mark.parametrize("failures", [0, 1])
+@scenario
+async def test_a_recovered_lease_is_renewed_before_its_work_starts(api, monkeypatch, failures):
+    def receive_late(lease):
+        age_deadlines(lease._protocol._leases, None)
+        return receive(lease)
+
+    def fail(*_, on_done, **__):
+        on_done(lessor.Unavailable("no response", indefinite=True))
+
+    token, receive = api.observer.acquire("x", ttl=TTL).token, BaseLease._received
+    monkeypatch.setattr(BaseLease, "_received", receive_late)
+    successor = api.module.connect(session=api.observer.session_ticket())
+    try:
+        for _ in range(failures):
+            with patch.object(Protocol, "renew_all", fail), pytest.raises(lessor.Unavailable):
+                await call(successor.recover)
+        (lease,) = await call(successor.recover)
+        assert lease.token == token
+        assert lease.remaining() > TTL / 3
+    finally:
+        await call(successor.close)
 
 
 @scenario
