@@ -1,6 +1,7 @@
 """Finds the leases that their holders should have renewed by now, for the node of a local directory.
 
-This only reads the state. Its work depends on the leases that are new or due, not on how many are held.
+A lease without a TTL is overdue when its session is. This only reads the state. Its work depends on the leases that
+are new or due, not on how many are held.
 """
 
 import heapq
@@ -43,15 +44,19 @@ class OverdueLeases:
         self._last_token = state.header.last_token
         overdue = []
         while self._checks and self._checks[0][0] <= now_ms:
-            _, token, ends_at_ms = heapq.heappop(self._checks)
+            _, token, known_end_ms = heapq.heappop(self._checks)
             claim = state.claims.find_grant(token)
-            if claim is None or not claim.ttl_ms or 0 < claim.hold_until_ms <= claim.ends_at_ms:
+            if claim is None or not (claim.ttl_ms or claim.session):
                 continue
-            wait_ms = claim.ends_at_ms - claim.ttl_ms * limits.OVERDUE_PERCENT // 100 - clock_ms
-            if wait_ms <= 0 or claim.ends_at_ms == ends_at_ms:
+            ends_at_ms = state.claims.expires_at_ms(claim)
+            if 0 < claim.hold_until_ms <= ends_at_ms:
+                continue
+            term_ms = claim.ttl_ms or state.open_sessions[claim.session].record.timeout_ms
+            wait_ms = ends_at_ms - term_ms * limits.OVERDUE_PERCENT // 100 - clock_ms
+            if wait_ms <= 0 or ends_at_ms == known_end_ms:
                 overdue.append(_identify(state, token))
-                wait_ms = claim.ttl_ms // _CHECKS_PER_TTL + 1
-            heapq.heappush(self._checks, (now_ms + wait_ms, token, claim.ends_at_ms))
+                wait_ms = term_ms // _CHECKS_PER_TTL + 1
+            heapq.heappush(self._checks, (now_ms + wait_ms, token, ends_at_ms))
         return overdue
 
     def _estimate_clock_ms(self, state: StateMachine, now_ms: int) -> int:
@@ -72,8 +77,8 @@ def measure_promises(state: StateMachine, leases: list[HeldLease]) -> dict[HeldL
     promises = {}
     for lease in leases:
         claim = state.claims.find_grant(lease.token)
-        if claim is not None and claim.ttl_ms and not claim.unconfirmed and _identify(state, lease.token) == lease:
-            left_ms = claim.ends_at_ms - state.clock_ms - 1  # the lease clock is truncated to milliseconds
+        if claim is not None and not claim.unconfirmed and _identify(state, lease.token) == lease:
+            left_ms = state.claims.expires_at_ms(claim) - state.clock_ms - 1  # the clock is truncated to milliseconds
             promises[lease] = left_ms * (1_000_000 - 2 * limits.CLOCK_RATE_DRIFT_PPM) // 1_000_000
     return promises
 

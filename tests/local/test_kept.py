@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -39,6 +40,7 @@ BLOCKS = {
     "default lock": "lessor.lock('job', ttl=TTL)",
     "detached": "client.lock('job', ttl=TTL, detached=True)",
     "with limits": "client.lock('job', ttl=TTL, max_hold=3600, progress_timeout=3600)",
+    "no TTL": "client.lock('job', ttl=None)",
     "pool": "lessor.lock_any(['job'], ttl=TTL)",
     "cached": "client.cached_lock('job', ttl=TTL)",
     "semaphore": "lessor.semaphore('job', 1, ttl=TTL)",
@@ -136,6 +138,8 @@ NOT_KEPT = {
     "no renewal": f"{HOLD}, auto_renew=False); hog()",
     "max_hold": f"{HOLD}, max_hold=TTL + 1); hog()",
     "progress_timeout": f"{HOLD}, progress_timeout=1); hog()",
+    "max_hold without a TTL": "lease = client.acquire('job', ttl=None, max_hold=TTL); hog()",
+    "an idle cached lock without a TTL": "with client.cached_lock('job', ttl=None): pass\nhog()",
     "an idle cached lock": "with client.cached_lock('job', ttl=TTL): pass\nhog()",
     "a stopped event loop": "async def take():\n  c = lessor.aio.connect(sys.argv[1])\n"
     "  return c, await c.acquire('job', ttl=TTL)\n"
@@ -203,8 +207,9 @@ def test_a_holder_is_promised_no_more_than_was_granted(spawn, client, directory)
 
 
 @pytest.mark.slow
-def test_a_node_that_starts_asks_the_kernel_before_it_counts_the_downtime(spawn, directory, endpoint):
-    spawn(f"{HOLD}); client.acquire('other', ttl=TTL, auto_renew=False); hog()")
+@pytest.mark.parametrize("ttl", [TTL, None])
+def test_a_node_that_starts_asks_the_kernel_before_it_counts_the_downtime(spawn, directory, endpoint, ttl):
+    spawn(f"lease = client.acquire('job', ttl={ttl}); client.acquire('other', ttl=TTL, auto_renew=False); hog()")
     os.kill(directory.read_record().pid, signal.SIGKILL)
     killed_at = time.monotonic()
     until(lambda: time.monotonic() > killed_at + TTL + 1, "both leases would have expired")
@@ -276,9 +281,11 @@ def test_a_block_that_was_told_of_a_loss_keeps_nobody_out_once_its_loop_has_stop
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("api", ["sync", "aio"])
-@pytest.mark.parametrize("first", ["the holder", "its engine"])
-def test_a_block_ends_well_after_the_whole_host_has_paused(spawn, client, directory, api, first):
+@pytest.mark.parametrize(
+    ("api", "first", "ttl"),
+    mostly_deep(list(product(["sync", "aio"], ["the holder", "its engine"], [TTL, None])), keep=4),
+)
+def test_a_block_ends_well_after_the_whole_host_has_paused(spawn, client, directory, api, first, ttl):
     """The holder resumes first, and `first` finds the deadline passed. Only then does the node resume."""
     client.revision()
     node = directory.read_record().pid
@@ -290,7 +297,7 @@ def test_a_block_ends_well_after_the_whole_host_has_paused(spawn, client, direct
         "    assert lease.expire_time_with_safety_gap(0).timestamp() <= time.time()\n"
         f"    os.kill({node}, {signal.SIGCONT:d}); print(lease.held, flush=True); hog()"
     )
-    block = "client.lock('job', ttl=TTL) as lease"
+    block = f"client.lock('job', ttl={ttl}) as lease"
     patience = "import threading; lessor.client.sansio.held_leases.NODE_GRACE_MS = 200_000\n"
     try:
         holder = spawn(patience + (f"with {block}:\n    {work}" if api == "sync" else in_asyncio(block, work)))

@@ -26,7 +26,7 @@ def keep(leases: StateDriver, lease: HeldLease, from_ms: int = 0) -> int:
     leases.batch(Command(1, 0, 0, 0, ReportHost(0, (), (lease.token, lease.session, lease.attach), from_ms)))
     check_consistent(leases.state)
     claim = leases.state.claims.find_grant(lease.token)
-    return 0 if claim is None else claim.ends_at_ms
+    return 0 if claim is None else leases.state.claims.expires_at_ms(claim)
 
 
 @pytest.mark.parametrize("session_ms", [1_000, 60_000])
@@ -39,9 +39,11 @@ def test_a_lease_is_renewed_even_if_it_has_outlived_its_session(session_ms: int)
     assert 0.99 * TTL_MS < measure_promises(leases.state, [lease])[lease] < TTL_MS
 
 
-def test_a_late_report_helps_no_former_holder() -> None:
+@pytest.mark.parametrize("ttl_ms", [TTL_MS, 0])
+def test_a_late_report_helps_no_former_holder(ttl_ms: int) -> None:
     leases = StateDriver()
-    taken, broken, other = hold(leases), hold(leases, "y"), leases.session()
+    taken, broken = hold(leases, "x", ttl_ms, TTL_MS), hold(leases, "y", ttl_ms, TTL_MS)
+    other = leases.session(timeout_ms=TTL_MS)
     leases.execute(other, Adopt(taken.token))
     leases.execute(other, Break(broken.token, "enough"))
     leases.advance(5_000)
@@ -49,19 +51,27 @@ def test_a_late_report_helps_no_former_holder() -> None:
     assert measure_promises(leases.state, [taken, broken]) == {}
 
 
-def test_max_hold_limits_a_renewal() -> None:
+@pytest.mark.parametrize("ttl_ms", [TTL_MS, 0])
+def test_max_hold_limits_a_renewal(ttl_ms: int) -> None:
     leases = StateDriver()
     session = leases.session()
-    leases.execute(session, Claim(NAMESPACE, (Resource(("x",)),), "h", b"", TTL_MS, 0, False, max_hold_ms=12_000))
+    leases.execute(session, Claim(NAMESPACE, (Resource(("x",)),), "h", b"", ttl_ms, 0, False, max_hold_ms=12_000))
     assert keep(leases, HeldLease(leases.holding_token("x"), session, 0), 3_600_000) == 12_000
 
 
-def test_a_lease_without_a_ttl_is_left_alone() -> None:
-    leases = StateDriver()
-    lease = hold(leases, ttl_ms=0)
-    assert keep(leases, lease) == 0
-    assert OverdueLeases().take(leases.state, 0) == []
-    assert measure_promises(leases.state, [lease]) == {}
+@pytest.mark.parametrize(("version", "ends_at_ms"), [(versions.KEPT_SESSIONS - 1, TTL_MS), (versions.LATEST, 15_000)])
+def test_a_lease_without_a_ttl_is_kept_by_extending_its_session(version: int, ends_at_ms: int) -> None:
+    leases, overdue = StateDriver(version=version), OverdueLeases()
+    lease = hold(leases, ttl_ms=0, session_ms=TTL_MS)
+    assert overdue.take(leases.state, 0) == []
+    leases.advance(5_000)
+    assert overdue.take(leases.state, 5_000) == [lease]
+    assert keep(leases, lease) == ends_at_ms
+    assert 0.99 * (ends_at_ms - 5_000) < measure_promises(leases.state, [lease])[lease] < ends_at_ms - 5_000
+    leases.advance(ends_at_ms - 5_001)
+    assert list_held(leases.state) == [lease]
+    leases.advance(1)
+    assert list_held(leases.state) == []
 
 
 def test_an_earlier_state_version_keeps_nothing() -> None:
