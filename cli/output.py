@@ -13,12 +13,12 @@ lazy import base64
 
 from ..client.ops.formatting import format_duration as format_duration  # noqa: PLC0414 - re-exported
 from ..client.ops.formatting import pluralize as pluralize  # noqa: PLC0414
-from ..client.ops.serialization import decode_text
 from ..core.errors import BadRequest
 from ..core.text import printable as printable  # noqa: PLC0414
 from . import exit_codes
 from .options import get_command_name
 from .tables import format_batches
+lazy from ..client.ops.serialization import decode_text
 
 COLOURS: Final = {"red": 31, "green": 32, "yellow": 33, "blue": 34, "magenta": 35, "cyan": 36, "bold": 1, "dim": 2}
 

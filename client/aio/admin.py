@@ -6,8 +6,7 @@ from ...core.errors import LessorError
 from ...core.wire.commands import KEEP, Operation
 from ...core.wire.results import NamespaceInfo, PinInfo, Result, SemaphoreInfo
 from ...core.wire.validation import check_operation
-from .. import access, holders, operations
-from ..access import KeyRule
+from .. import operations
 from ..durations import Duration, ttl_to_milliseconds
 from ..normalization import normalize
 from ..operations import (
@@ -25,6 +24,8 @@ from ..operations import (
 from ..resources import Name, to_path
 from ..shared.connection import to_deadline, with_deadline
 from .connection import AsyncConnection
+lazy from .. import access, holders
+lazy from ..access import KeyRule
 
 
 class AdminClient:

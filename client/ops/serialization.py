@@ -1,8 +1,8 @@
 """The JSON forms of events, waiters and payloads, shared by the CLI and the web API."""
 
-import base64
-import datetime as dt
 from typing import Any, Final
+lazy import base64
+lazy import datetime as dt
 
 from ...core.wire.events import Event
 from ...core.wire.reasons import format_reason

@@ -7,8 +7,7 @@ from ...core.errors import LessorError
 from ...core.wire.commands import KEEP, Operation
 from ...core.wire.results import NamespaceInfo, PinInfo, Result, SemaphoreInfo
 from ...core.wire.validation import check_operation
-from .. import access, holders, operations
-from ..access import KeyRule
+from .. import operations
 from ..durations import Duration, ttl_to_milliseconds
 from ..normalization import normalize
 from ..operations import (
@@ -26,6 +25,8 @@ from ..operations import (
 from ..resources import Name, to_path
 from ..shared.connection import to_deadline, with_deadline
 from .connection import BlockingConnection
+lazy from .. import access, holders
+lazy from ..access import KeyRule
 
 
 class AdminClient:

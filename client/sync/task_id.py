@@ -6,8 +6,8 @@ import threading
 from ..runtime.engine_log import log_from_engine
 from ..runtime.green import spawned_greenlet
 from ..runtime.task_ids import current_thread_id
-from ..shared.client_ref import EventLoop
 from ..warnings import is_first_warning
+lazy from ..shared.client_ref import EventLoop
 
 current_task_id = current_thread_id
 

@@ -10,19 +10,19 @@ from typing import Final
 from ...core import limits
 from ...core.bookkeeping import PLANNER_SEGMENT, Listing
 from ...core.errors import BadRequest, Malformed
-from ...core.search import filter_rows, get_key_function
 from ...core.wire.commands import GetRegister
 from ...core.wire.inspection import Search, SortKey
 from ...core.wire.resources import Mode
 from ...core.wire.results import ClaimInfo, Register
 from ...core.wire.validation import check_operation
 from ..errors import NotAllowed, expect
-from ..overview import LIST_LENGTH_MAX, Location, Overview, Queue, Throttle, merge_queues
-from ..sansio.search import Matches
-from ..sansio.spread.formats import NO_PLAN, Paths, decode_plan
 from ..views import LeaseView
 from .inspector import Inspector
 from .lease_client import LeaseClient
+lazy from ...core.search import filter_rows, get_key_function
+lazy from ..overview import LIST_LENGTH_MAX, Location, Overview, Queue, Throttle, merge_queues
+lazy from ..sansio.search import Matches
+lazy from ..sansio.spread.formats import NO_PLAN, Paths, decode_plan
 
 WAITERS_EXAMINED_MAX: Final = 2_000
 THROTTLES_MAX: Final = 50

@@ -59,6 +59,7 @@ async def plain():
     with suppress(lessor.AcquireTimeout):
         await call(other.acquire("plain", timeout=0.01))
     await call(lease.renew())
+    await call(client.session_ticket())
     await call(other.describe("plain"))
     await call(other.break_lease(lease.token, "a test"))
     await call(lease.lost.wait())
