@@ -3,7 +3,6 @@
 import functools
 import sys
 import warnings
-import weakref
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from types import TracebackType
@@ -18,6 +17,7 @@ from ...client.aio.lease import Lease as AsyncLease
 from ...client.durations import Duration
 from ...client.errors import BadRequest
 from ...client.resources import ResourceSpec
+from ...client.runtime.process import Finalizer
 from ...client.shared.acquire_options import NO_NAME, parse_acquire_options
 from ...client.shared.functions import ensure_finished, is_coroutine_function, prepare_decorator
 from ...client.shared.lease import BaseLease
@@ -297,8 +297,7 @@ class _ConnectionHooks:
         vars(connection).update(wrappers, _lessor_hooks=self)
         # A thread can exit in the middle of a transaction if autocommit is off.
         release = functools.partial(Lease.release, wait=False)
-        finalizer = weakref.finalize(connection, self.leases.end, id(connection), release)  # also in a forked child
-        finalizer.atexit = False  # an exit handler may still commit
+        Finalizer(connection, functools.partial(self.leases.end, id(connection), release))
 
     @property
     def fences(self) -> Fences[Lease]:
