@@ -10,7 +10,7 @@ from ..core import limits
 from ..core.errors import BadRequest
 from ..core.text import format_name
 from ..core.value import frozen
-from ..core.wire import results, versions
+from ..core.wire import results
 from ..core.wire.commands import (
     ANY_VERSION,
     KEEP,
@@ -93,9 +93,6 @@ class ClusterView(Protocol):
 
     @property
     def anchor(self) -> Anchor: ...
-
-    @property
-    def state_version(self) -> int: ...
 
 
 @frozen
@@ -572,7 +569,7 @@ def describe_path(namespace: str, path: tuple[str, ...], cluster: ClusterView) -
 def excerpt_path(namespace: str, path: tuple[str, ...], cluster: ClusterView) -> Steps[Excerpt]:
     """Like `describe_path`, but past a page of holders and a page of waiters, the claims may be only counted."""
     page = expect((yield Describe(namespace, path)), ClaimPage)
-    if not page.cursor or cluster.state_version < versions.OVERLAP_LISTINGS:
+    if not page.cursor:
         return Excerpt.of((yield from _complete_description(page, namespace, path, cluster)))
     clock_ms, (path_info,) = cluster.anchor.clock_ms, page.path_info
     views = _to_lease_views(page, cluster.anchor)
@@ -594,17 +591,12 @@ def _complete_page(
 ) -> Steps[list[LeaseView]]:
     """Return the claims in a response to `Describe`, followed by those that did not fit in it.
 
-    `Describe` does not sort by claim number, so nothing can continue from its cursor. A cluster that is too old to list
-    the numbers of the remaining claims must list the whole namespace.
+    `Describe` does not sort by claim number, so nothing can continue from its cursor.
     """
     views = _to_lease_views(page, cluster.anchor)
     if not page.cursor:
         return views
-    if cluster.state_version < versions.OVERLAP_LISTINGS:
-        known = {view.claim for view in views}
-        rest = [view for view in (yield from list_claims(namespace, cluster)) if view.claim not in known]
-    else:
-        rest = yield from _read_claims(namespace, path, (yield from _list_overlapping(namespace, path)), views, cluster)
+    rest = yield from _read_claims(namespace, path, (yield from _list_overlapping(namespace, path)), views, cluster)
     return views + select_overlapping(rest, path)
 
 

@@ -37,7 +37,7 @@ class Call(NamedTuple):
     """What equal calls of a task have in common.
 
     Attributes:
-        digest: the hash of the arguments. It leaves out the classes of models, as the workers of 0.13.0 do.
+        digest: the hash of the arguments. It leaves out the classes of models.
         exact_digest: the same, unless there are such classes.
     """
 

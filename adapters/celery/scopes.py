@@ -63,7 +63,7 @@ def read_scope(task: Any) -> Scope:
         match str(text).split("/", 2):
             case [place, due, task_id] if task_id == str(request.id):
                 return Scope(place, due)
-    elif request.get(RESERVED_HEADER, headers.get(RESERVED_HEADER)) is not None:  # from a sender of 0.14.0
+    elif request.get(RESERVED_HEADER, headers.get(RESERVED_HEADER)) is not None:  # queued by 0.14.0 or earlier
         return Scope()
     # From `send_task`. If it is a tenant's, its run must not swallow a call without that header.
     found = _select_headers(task, {"headers": headers})

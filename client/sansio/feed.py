@@ -11,7 +11,7 @@ from typing import Final
 from ...transport.topics import list_prefixes
 
 TOPIC_BYTES_MAX: Final = 128
-"""Longer topics are cut. Each byte costs a node tens of bytes of memory, and release 0.14.0 accepts only 2,048."""
+"""Longer topics are cut. Each byte costs a node tens of bytes of memory."""
 
 TOPICS_MAX: Final = 4_000
 """If the watches need more topics, they are cut further. A connection carries at most twice as many subscriptions,

@@ -44,7 +44,7 @@ log = logging.getLogger("lessor.web.idempotency")
 class KeyRecord(NamedTuple):
     """The value in a key's register. `time` is used only for expiry.
 
-    Version 0.5.0 also records pending attempts, with a `token` of 0, and needs `marker` to be present.
+    A stored record may have a `token` of 0, for an attempt that was pending.
     """
 
     fingerprint: str
@@ -121,8 +121,8 @@ class KeyRecords:
 
     async def release_unrecorded(self, client: Client, state: KeyState, grant: LeaseView) -> None:
         """Release another attempt's grant, unless it may have been recorded, and so reported, unknown to `state`."""
-        # Before 0.7.0, a server that cannot see a lease deletes its record in due time. Half allows for clock errors,
-        # and for outages, during which `held_for` stands still but the record ages.
+        # Servers before 0.7.0 have deleted the records of leases that are still held. Half allows for clock errors, and
+        # for outages, during which `held_for` stands still but the record ages.
         if grant.held_for >= limits.WEB_IDEMPOTENCY_S / 2:
             return
         belongs_in_shared = read(*state.marker.path) in grant.resources

@@ -155,7 +155,7 @@ def get_query_param(request: Request, name: str, default: str) -> str:
 def get_query_flag(request: Request, name: str) -> bool:
     """Return a boolean query parameter, which is true if it is present, unless its value is one of `FALSE_WORDS`.
 
-    No value is rejected, because 0.6.0 documented a flag as true "if present", so callers may send anything.
+    No value is rejected, because the manual calls a flag true "if present", so callers may send anything.
     """
     values = {value.lower() not in FALSE_WORDS for value in request.query_params.getlist(name)}
     if len(values) > 1:

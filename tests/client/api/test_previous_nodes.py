@@ -1,4 +1,4 @@
-"""This release's client and commands against real nodes of 0.15.0, which can stay below the baseline."""
+"""This release's client and commands against real nodes of earlier releases, in clusters below the baseline."""
 
 import importlib
 import json
@@ -11,10 +11,12 @@ import lessor
 from lessor.cli import exit_codes
 from lessor.cli.app import main
 from lessor.client.ops.status import query_status
-from lessor.client.sync.inspector import Inspector
+from lessor.core import limits
+from lessor.core.wire.traits import NEEDS_UPGRADE
 from lessor.core.wire.versions import BASELINE
+from lessor.testing.local_cluster import LocalCluster
 
-from ...support.releases import LAST_RELEASE, import_release
+from ...support.releases import LAST_RELEASE, import_release, install_release
 from ...support.sockets import free_endpoints
 from ...support.upgrades import wait_for_upgrade
 from ...support.waiting import until
@@ -55,18 +57,18 @@ def cluster(package, tmp_path):
         yield PreviousCluster(package, tmp_path, stack)
 
 
-def test_no_call_works_until_every_member_has_started(cluster):
+def test_no_call_works_until_every_member_has_started(cluster, monkeypatch):
+    monkeypatch.setattr(limits, "UPGRADE_WAIT_MS", 600_000)  # the third member may be slow to start
+
     def explain(call):
         with lessor.connect(cluster.endpoints, request_timeout=1) as client:
             with pytest.raises(lessor.Unavailable) as raised:
                 call(client)
-            return CURE in str(raised.value) and raised.value
+            return NEEDS_UPGRADE in str(raised.value) and raised.value
 
     calls = [
         lambda client: client.acquire("x", timeout=1),
-        lambda client: client.describe("x"),  # these nodes respond
-        lambda client: client.sessions(),  # they reject it
-        lambda client: Inspector(client).tombstones("default", ()),  # they say that they are busy
+        lambda client: client.describe("x"),
     ]
     with ThreadPoolExecutor(len(calls) + 1) as pool, lessor.connect(cluster.endpoints) as patient:
         waiting = pool.submit(patient.acquire, "x")
@@ -76,6 +78,23 @@ def test_no_call_works_until_every_member_has_started(cluster):
         assert [status.held for status in query_status(cluster.endpoints, 60).responses] == [0, 0]
         cluster.complete()
         assert waiting.result(60).token == 1
+
+
+@pytest.mark.parametrize("release", ["0.4.0", "0.14.0"])
+def test_a_node_below_the_baseline_causes_one_refusal(release, tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(limits, "UPGRADE_WAIT_MS", 0)
+    with LocalCluster(1) as cluster:
+        cluster.start(env=install_release(release, tmp_path))
+        with lessor.connect(cluster.endpoints) as client:
+            for call in (client.acquire, client.describe):
+                with pytest.raises(lessor.ClusterTooOld, match="upgrade all nodes"):
+                    call("x")
+        assert main(["ls", "--endpoints", cluster.endpoints]) != exit_codes.OK
+        (message,) = capsys.readouterr().err.splitlines()
+        assert NEEDS_UPGRADE in message
+        for command in ("status", "doctor"):
+            main([command, "--endpoints", cluster.endpoints])
+            assert CURE in " ".join(capsys.readouterr().out.split())
 
 
 def test_status_and_doctor_name_the_cause_and_the_cure(cluster, capsys):

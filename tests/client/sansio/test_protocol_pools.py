@@ -6,16 +6,14 @@ import pytest
 
 from lessor.client.errors import AcquireTimeout
 from lessor.core import limits
-from lessor.core.wire import versions
 from lessor.core.wire.commands import FOREVER, Claim, ClaimAny, EndSession
-from lessor.core.wire.requests import Notice, Request
+from lessor.core.wire.requests import Request
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Denied
 
 from ...support.fake_service import World
 from ..fake_clients import finished
 from .faults import each_fault
-from .previous_nodes import PreviousNodes
 from .test_protocol_marks import ask, lose_notices
 
 
@@ -66,20 +64,16 @@ def test_no_fault_leaves_a_waiter_with_the_wrong_names():  # P3, P6
     each_fault(scenario, nodes=1)
 
 
-@pytest.mark.parametrize("fault", ["lost notice", "missed announcement", "new session"])
+@pytest.mark.parametrize("fault", ["lost notice", "new session"])
 def test_the_names_of_a_grant_come_from_the_service(fault):  # P3
-    nodes = PreviousNodes(world := World(version=versions.BASELINE))
+    world = World()
     client, outcome, free = queue(world, claim := pool(20))
     if fault == "lost notice":
         world.delivery = lose_notices
-    elif fault == "new session":
-        world.finish(world.client().call(EndSession(client.protocol.session.number)))
     else:
-        nodes.forget()
+        world.finish(world.client().call(EndSession(client.protocol.session.number)))
     free()
     assert finished(world, outcome).lease.resources == claim.resources[-1:]
-    if fault == "missed announcement":
-        assert not any(each.status.paths for hop in world.hops for each in hop.messages if isinstance(each, Notice))
 
 
 def test_a_long_grant_is_confirmed_before_it_is_returned():  # P4

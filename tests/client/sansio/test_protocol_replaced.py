@@ -2,13 +2,12 @@
 
 import random
 from collections.abc import Sequence
+from dataclasses import replace
 
 import pytest
 
-from lessor.client.errors import Unavailable
+from lessor.client.errors import ClusterTooOld, Unavailable
 from lessor.client.sansio.cluster import (
-    UNIDENTIFIED_MAX,
-    ClusterTracker,
     ResponseOrigin,
     explain_replacement,
 )
@@ -24,7 +23,7 @@ from ...support.fake_nodes import IDENTITY
 from ...support.fake_service import Hop, World, delivered
 from ...support.seeds import quick_and_deep_seeds
 from ...support.tiers import mostly_slow
-from .previous_nodes import PreviousNodes
+from .old_nodes import serve_below_baseline
 
 OTHER = IDENTITY + 1
 
@@ -67,7 +66,7 @@ def test_a_client_starts_over_with_a_replaced_cluster(identity: int, clock_ms: i
 
 @pytest.mark.parametrize("clock_ms", mostly_slow([39_000, 0, 10**9]))
 def test_a_lease_is_lost_to_a_new_cluster_that_has_no_identity_yet(clock_ms: int) -> None:  # P3
-    PreviousNodes(world := World(version=BASELINE))
+    serve_below_baseline(world := World(version=BASELINE))
     client = world.client(session_timeout_ms=60_000)
     world.run(30_000)
     old = client.acquire("x", 60_000)
@@ -77,7 +76,8 @@ def test_a_lease_is_lost_to_a_new_cluster_that_has_no_identity_yet(clock_ms: int
     new = client.acquire("y", timeout_ms=20_000)
     world.finish(new)
     assert (old.lease.loss, type(new.value), world.claims()) == (Loss.REPLACED, Unavailable, [])
-    assert "start or upgrade every member" in str(new.value)
+    world.finish(later := client.acquire("y"))
+    assert type(later.value) is ClusterTooOld
 
 
 def test_a_close_that_meets_a_replaced_cluster_succeeds() -> None:
@@ -114,13 +114,17 @@ def test_the_warning_about_a_local_node_blames_its_directory() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 2 * limits.CLAIMS_PER_PING_MAX])
-def test_a_holder_learns_of_a_break_at_once_from_a_notice_without_an_identity(count: int) -> None:
-    nodes = PreviousNodes(world := World(version=BASELINE))
+def test_a_holder_learns_of_a_break_at_once_after_a_notice_from_another_cluster(count: int) -> None:
+    world = World()
     holder = world.client(session_timeout_ms=600_000)
     held = [holder.acquire(f"x{number}", 600_000) for number in range(count)]
     world.finish(*held)
     world.run(1_000)
-    nodes.forget()
+    send = world.send_from_node
+    world.send_from_node = lambda node, sends: send(
+        node,
+        [replace(it, message=replace(it.message, cluster=OTHER)) if type(it.message) is Notice else it for it in sends],
+    )
     last = held[-1].lease
     world.broken.add(last.token)
     world.finish(world.client().call(Break(last.token, "stuck")))
@@ -161,47 +165,8 @@ def test_a_grant_notice_that_may_be_from_another_cluster_is_not_trusted(identity
     assert not second.done
 
 
-def classify(tracker: ClusterTracker, cluster: int, sent_ms: int) -> ResponseOrigin:
-    how = {"min_clock_ms": 132, "announced": True}
-    return tracker.classify(cluster, 170, sent_ms=sent_ms, now_ms=sent_ms + 1, **how)
-
-
-def test_a_node_that_forgets_the_announcement_is_not_taken_for_another_cluster() -> None:
-    tracker = ClusterTracker()
-    assert classify(tracker, IDENTITY, 0) is ResponseOrigin.OURS
-    for start in (100, 200, 300):
-        assert {classify(tracker, 0, start + 2 * turn) for turn in range(UNIDENTIFIED_MAX - 1)} == {
-            ResponseOrigin.UNIDENTIFIED
-        }
-        assert classify(tracker, IDENTITY, start + 90) is ResponseOrigin.OURS
-    assert [classify(tracker, 0, 400 + 2 * turn) for turn in range(UNIDENTIFIED_MAX)][-1] is ResponseOrigin.REPLACED
-
-
-def test_many_responses_to_one_burst_do_not_show_another_cluster() -> None:
-    tracker = ClusterTracker()
-    assert classify(tracker, IDENTITY, 0) is ResponseOrigin.OURS
-    assert {classify(tracker, 0, 100) for _ in range(10 * UNIDENTIFIED_MAX)} == {ResponseOrigin.UNIDENTIFIED}
-
-
-def test_a_node_that_forgot_the_announcement_gets_it_again_and_no_lease_is_lost() -> None:
-    """This happens when ZeroMQ reconnects without the client noticing."""
-    nodes = PreviousNodes(world := World(version=BASELINE))
-    client = world.client()
-    lease = client.acquire("x", 3_000)
-    world.finish(lease)
-    sent = len(announcements(world))
-    nodes.forget()
-    started = [client.call(Describe("default", ("x",))), client.call(CreateSemaphore("default", ("s",), 2, b""))]
-    world.finish(*started)
-    assert isinstance(started[0].value, ClaimPage)
-    assert isinstance(started[1].value, Done)
-    assert len(announcements(world)) > sent
-    world.run(10_000)
-    assert client.held_leases() == [lease.lease]
-
-
 @pytest.mark.slow
-def test_the_announcement_goes_with_the_first_packet_and_then_rarely() -> None:
+def test_the_announcement_goes_with_the_first_packet_only() -> None:
     world = World()
     client = world.client()
     world.finish(client.acquire("x", 30_000))
@@ -210,8 +175,7 @@ def test_the_announcement_goes_with_the_first_packet_and_then_rarely() -> None:
     before = len(announcements(world))
     assert before <= 2, "the client may notice its first connection only after it was used"
     world.run(600_000)
-    packets = sum(hop.up for hop in world.hops)
-    assert before + 10 < len(announcements(world)) < packets / 10
+    assert len(announcements(world)) == before
 
 
 def test_requests_by_token_are_not_repeated_to_a_new_cluster() -> None:

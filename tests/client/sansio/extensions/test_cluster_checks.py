@@ -7,7 +7,7 @@ from lessor.core.wire import versions
 from lessor.core.wire.commands import Ping, Validate
 
 from ....support.fake_service import World
-from ..previous_nodes import PreviousNodes
+from ..old_nodes import serve_below_baseline
 
 
 def start(world, *, waits=True):
@@ -30,7 +30,7 @@ def count_checks(world):
 
 
 def test_it_reports_nothing_until_the_cluster_has_reached_the_baseline():
-    PreviousNodes(world := World(version=versions.BASELINE - 1))
+    serve_below_baseline(world := World(version=versions.BASELINE - 1))
     _, reporter = start(world, waits=False)
     world.run(3 * CHECK_MS)
     assert not reporter.cluster

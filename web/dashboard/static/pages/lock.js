@@ -101,7 +101,7 @@ function groupClaims(details, lock) {
     const rows = claims.filter((lease) => !isOmitted(lease));
     return { rows: [...rows, ...others], total: total - claims.length + rows.length + others.length };
   };
-  const isMark = (lease) => lease.token === mark?.token; // the API also lists it as a lease, for older programs
+  const isMark = (lease) => lease.token === mark?.token; // the API also lists it as a lease
   // Replicas that stand by to plan a spread are listed only on the page of the lock for which they queue.
   const isStandby = (lease) => standbys.includes(lease.claim) && !pathsEqual(lease.path, lock.path);
   const granted = leases.filter((lease) => !lease.waiting);
@@ -191,9 +191,9 @@ function truncationNote(total, { namespace, path }) {
   return html`<p class="total">The first ${MAX_ROWS} of ${formatNumber(total)}. <a href=${href}>See all</a></p>`;
 }
 
-/** The server lists every token if the cluster cannot say, and an older server omits the list. */
+/** The server lists every token if the cluster cannot say. */
 function mayBreak({ breakable }, { token }) {
-  return breakable?.includes(token) ?? true;
+  return breakable.includes(token);
 }
 
 function holdersTable(details, holders, lock, onBreak) {

@@ -106,7 +106,6 @@ function describeFailures({ failing, example }, age) {
   `;
 }
 
-/** An empty cell claims nothing, because a replica of an earlier release does not report on its list. */
 function describeListFailure({ list_failure }, age) {
   if (!list_failure) return nothing;
   const { error, failing_for } = list_failure;
