@@ -157,6 +157,8 @@ class CheckedNode:
 
     def _to_learner(self, message: Any) -> None:
         effects = self._learner.step(message)
+        for _, error in self._learner.query_failures:  # a real node only logs it
+            raise error
         for write in effects.writes:
             if isinstance(write, SaveSlice):
                 self._tables.save_partial(self.state, write.count)
