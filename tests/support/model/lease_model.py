@@ -222,9 +222,7 @@ class ClaimsModel:
     def status(self, claim: ModelClaim) -> ClaimStatus:
         if claim.token:
             times = (self.reported_expiry(claim), 0, claim.ttl_ms, claim.hold_until_ms)
-            return ClaimStatus(
-                claim.number, HELD, claim.token, *times, pinned=self.version > 1 and self.is_pinned(claim)
-            )
+            return ClaimStatus(claim.number, HELD, claim.token, *times, pinned=self.is_pinned(claim))
         ahead = 0
         if not claim.is_observer:
             for other in [waiter for waiter in self.waiters(claim.namespace) if not waiter.passed_over]:
@@ -239,7 +237,7 @@ class ClaimsModel:
             same_semaphore = held.path == wanted.path and (claim.namespace, held.path) in self.semaphores
             return overlap(held.path, wanted.path) and (same_semaphore or {held.mode, wanted.mode} != {Mode.READ})
 
-        if not claim.token or self.version < 5:
+        if not claim.token:
             return 0
         wanted = [resource for waiter in self.waiters(claim.namespace) for resource in waiter.resources]
         return sum(any(conflicts(held, resource) for resource in wanted) for held in claim.resources)
@@ -427,10 +425,8 @@ class ClaimsModel:
             return NotHeld()
         claim.unresponsive_since_ms = 0
         if claim.session != session.number:
-            text = f"it was taken over by session {session.number}"
-            old = ClaimStatus(claim.number, GONE, token, 0, 0, reason=text)
-            new = ClaimStatus(claim.number, GONE, token, 0, 0, cause="taken_over", taken_over_by=session.number)
-            self.push(claim, new if self.version > 1 else old)
+            taken = ClaimStatus(claim.number, GONE, token, 0, 0, cause="taken_over", taken_over_by=session.number)
+            self.push(claim, taken)
             claim.session, claim.chain = session.number, 0
             if not claim.ttl_ms:
                 claim.detached, claim.ends_at_ms = False, claim.hold_until_ms
@@ -460,7 +456,7 @@ class ClaimsModel:
         self.grant_ready(claim.namespace)
         self.notify_holder(claim, session)
         if change.wait_ms == 0 and not claim.token:
-            self.end(claim, "timed_out", notify=self.version > 1 and claim.session != session.number)
+            self.end(claim, "timed_out", notify=claim.session != session.number)
             return ClaimStatus(claim.number, GONE, 0, 0, 0)
         return self.status(claim)
 
@@ -483,9 +479,7 @@ class ClaimsModel:
         self.emit("granted", claim, expires_at_ms=self.reported_expiry(claim))
 
     def gone(self, number: int, token: int, cause: str, reason: str = "") -> ClaimStatus:
-        if self.version > 1:
-            return ClaimStatus(number, GONE, token, 0, 0, reason=reason, cause=cause)
-        return ClaimStatus(number, GONE, token, 0, 0, reason=reason or V1_TEXTS.get(cause, cause))
+        return ClaimStatus(number, GONE, token, 0, 0, reason=reason, cause=cause)
 
     def end(self, claim: ModelClaim, kind: str, cause: str = "", *, notify: bool = False, reason: str = "") -> None:
         cause = cause or kind
@@ -499,6 +493,7 @@ class ClaimsModel:
             self.emit(kind, claim, cause=cause, reason=reason)
         else:
             self.emit(kind, claim, reason=reason or V1_TEXTS.get(cause, ""))
+            gone = replace(gone, cause="", reason=reason or V1_TEXTS.get(cause, cause))  # as its tombstone stores it
         if claim.token and kind in ("expired", "broken"):
             delay_ms = self.config(claim.namespace).lock_delay_ms
             claim.closed_until_ms = self.clock_ms + delay_ms if delay_ms else 0
@@ -654,8 +649,8 @@ class ClaimsModel:
             self.outcome.notices.append(Notice(claim.session, self.clock_ms, status))
 
     def notify_holder(self, claim: ModelClaim, session: ModelSession | None) -> None:
-        """From version 2 on, a holder is notified of every change to its lease except its own plain requests."""
-        if self.version > 1 and claim.token and (session is None or claim.session != session.number):
+        """A holder is notified of every change to its lease except its own plain requests."""
+        if claim.token and (session is None or claim.session != session.number):
             self.push(claim, self.status(claim))
 
     def emit(

@@ -81,11 +81,22 @@ from lessor.core.wire.results import (
 )
 from lessor.core.wire.traits import QUERIES
 
-from .lease_model import GONE, HELD, WAITING, ClaimsModel, ModelClaim, ModelOutcome, ModelSession, failed
+from .lease_model import GONE, HELD, V1_TEXTS, WAITING, ClaimsModel, ModelClaim, ModelOutcome, ModelSession, failed
 from .naive_queues import Path, overlap
 
 STEP_ORDER: dict[type, int] = {Release: 1, Unpin: 2}
 """Steps that end grants run last in a transaction."""
+
+
+def as_cached_in_v1(result: Result) -> Result:
+    """Version 1 stores a cause as text, and not whether a grant is pinned."""
+    if isinstance(result, Transacted):
+        return Transacted(tuple(map(as_cached_in_v1, result.results)))
+    return (
+        replace(result, pinned=False, cause="", reason=V1_TEXTS.get(result.cause, ""))
+        if isinstance(result, ClaimStatus)
+        else result
+    )
 
 
 class LeaseModel(ClaimsModel):
@@ -266,7 +277,8 @@ class LeaseModel(ClaimsModel):
             if number < session.refused_below or len(session.responses) >= limits.REPLIES_PER_SESSION_MAX:
                 session.refused_below = max(session.refused_below, number + 1)
                 return failed("too_many")
-            session.responses[number] = respond()
+            result = respond()
+            session.responses[number] = result if self.version > 1 else as_cached_in_v1(result)
         return session.responses[number]
 
     def execute(self, operation: Operation, session: ModelSession) -> Result:
