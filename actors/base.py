@@ -112,7 +112,7 @@ class RoleActor(LoopActor):
         self.supervisor = supervisor
         self.links = links
         # An application that embeds the node may have seeded the global generator, and rely on its sequence.
-        self.rng = Random(os.urandom(16))  # noqa: S311 - for jitter and IDs, not for secrets
+        self.rng = Random(int.from_bytes(os.urandom(16)))  # noqa: S311 - for jitter and IDs, not for secrets
         self._work_clock = supervisor.loop.work_clock
         self._guards: list[IngressGuard] = []
         self._is_consistent = True  # False while a batch is being handled, and stays False if handling fails

@@ -102,17 +102,17 @@ def test_the_kernels_range_is_read_once_and_only_offered_ports_are_tried(monkeyp
     """Looking up each candidate separately would add half a second to the start of a local cluster."""
     reads: list[Path] = []
     tried: list[int] = []
-    read, is_free = Path.read_text, ports._is_free
+    read, is_free = Path.read_bytes, ports._is_free
 
-    def spy_read_text(path: Path, encoding: str | None = None) -> str:
+    def spy_read_bytes(path: Path) -> bytes:
         reads.append(path)
-        return read(path, encoding)
+        return read(path)
 
     def spy_is_free(host: str, port: int) -> bool:
         tried.append(port)
         return is_free(host, port)
 
-    monkeypatch.setattr(Path, "read_text", spy_read_text)
+    monkeypatch.setattr(Path, "read_bytes", spy_read_bytes)
     monkeypatch.setattr(ports, "_is_free", spy_is_free)
     ReservedPorts(3).close()
     assert reads == [ports.EPHEMERAL_RANGE_FILE]
