@@ -246,6 +246,11 @@ class Sessions:
 
     # --- keepalives --------------------------------------------------------------------------------------------------
 
+    def extend(self, number: int, from_ms: int) -> None:
+        record = self[number].record
+        record.expires_at_ms = max(record.expires_at_ms, from_ms + record.timeout_ms)
+        self.changed[number] = None
+
     def touch(self, session: Session, acked_below: int) -> None:
         """Extend the session, and evict the replies that its client has acknowledged."""
         record = session.record
