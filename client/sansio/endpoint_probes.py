@@ -44,7 +44,7 @@ ADDRESSES_MAX: Final = 16
 """How many addresses of one name are probed. Each takes four file descriptors, and a cluster has far fewer nodes."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False, repr=False)
 class _Probe:
     """A probe that is awaiting its response."""
 

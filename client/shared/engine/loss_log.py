@@ -19,7 +19,7 @@ NAMES_MAX: Final = 10
 log = logging.getLogger("lessor.client.shared.loss_log")
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False, repr=False)
 class _Losses:
     """The unreported losses of one kind."""
 
