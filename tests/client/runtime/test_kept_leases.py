@@ -42,12 +42,19 @@ async def test_a_lock_is_worth_keeping_only_inside_its_blocks(api, kind):
         assert listener.kept == []
 
 
-@pytest.mark.parametrize("options", [{"ttl": None}, {"ttl": 600, "auto_renew": False}])
 @scenario
-async def test_a_lease_that_is_not_renewed_is_not_worth_keeping(api, options):
+async def test_a_lease_that_is_not_renewed_is_not_worth_keeping(api):
     listener = Listener(api.client)
-    await call(lambda: api.client.acquire("x", **options))
+    await call(lambda: api.client.acquire("x", ttl=600, auto_renew=False))
     assert listener.changes == []
+
+
+@pytest.mark.parametrize("auto_renew", [True, False])
+@scenario
+async def test_a_lease_without_a_ttl_is_worth_keeping(api, auto_renew):
+    listener = Listener(api.client)
+    await call(lambda: api.client.acquire("x", ttl=None, auto_renew=auto_renew))
+    assert listener.kept == ["x"]
 
 
 @pytest.mark.parametrize("end", ["release", "background release", "break", "close", "failure"])
