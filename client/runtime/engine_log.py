@@ -26,10 +26,29 @@ def log_from_engine(
     with suppress(Exception):  # a message is never worth stopping the engine for
         _writers[:] = stuck = [writer for writer in _writers if writer.is_alive()]
         if len(stuck) < WRITERS_MAX:
-            writer = native.start_thread(partial(logger.log, level, message, *arguments, exc_info=error), "lessor-log")
+            writer = native.start_thread(partial(_log, logger, level, message, arguments, error), "lessor-log")
             _writers.append(writer)
             if not stuck:
                 writer.join(WAIT_S)
+
+
+def _log(
+    logger: logging.Logger, level: int, message: str, arguments: tuple[object, ...], error: BaseException | None
+) -> None:
+    if error is None:
+        logger.log(level, message, *arguments)
+    elif logger.isEnabledFor(level):
+        record = logger.makeRecord(
+            logger.name, level, __file__, 0, message, arguments, (type(error), error, error.__traceback__)
+        )
+        # The usual traceback needs imports, which our threads must not run, and which are too slow to run in advance.
+        lines, step = ["Traceback (most recent call last):"], error.__traceback__
+        while step:
+            code = step.tb_frame.f_code
+            lines.append(f'  File "{code.co_filename}", line {step.tb_lineno}, in {code.co_name}')
+            step = step.tb_next
+        record.exc_text = "\n".join([*lines, repr(error)])
+        logger.handle(record)
 
 
 def report_failure(logger: logging.Logger, message: str, error: BaseException) -> Unavailable:

@@ -43,7 +43,6 @@ def test_no_feature_relies_on_the_imports_of_another(list_imports, namespace_url
     assert list_imports(namespace_url, api, mode, scene) == []
 
 
-@pytest.mark.xfail(raises=AssertionError, reason="logging the traceback imports modules that are too slow to preload")
 @pytest.mark.parametrize(("api", "mode"), SETUPS)
 def test_a_client_whose_engine_fails(list_imports, namespace_url, api, mode):
     assert list_imports(namespace_url, api, mode, "failed_engine") == []
