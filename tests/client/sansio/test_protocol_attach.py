@@ -126,7 +126,7 @@ def test_the_response_to_attach_session_contains_the_claims() -> None:
     dead.die()
     new_owner = successor(world, ticket)
     assert len(recover(new_owner)) == 1
-    assert operations(world, new_owner)[:2] == ["AttachSession", "Ping"]
+    assert operations(world, new_owner)[:3] == ["Validate", "AttachSession", "Ping"]
 
 
 @pytest.mark.parametrize("page", [1, 2, 3, 4])

@@ -101,6 +101,7 @@ def test_a_client_that_attaches_a_session_is_refused_too():
     recovery = successor.begin(lambda done: successor.protocol.recover(on_done=done, deadline_ms=deadline_ms))
     assert NEEDS_UPGRADE in str(finished(world, recovery).value)
     assert not successor.held_leases()
+    assert c.AttachSession not in map(type, list_operations(world)), "the previous owner would lose its session"
 
 
 @pytest.mark.parametrize("version", OLD_VERSIONS)
