@@ -247,6 +247,8 @@ class Sessions:
     # --- keepalives --------------------------------------------------------------------------------------------------
 
     def extend(self, number: int, from_ms: int) -> None:
+        """Extend a session whose client is alive but silent. It could not use a grant, so its waiters get none."""
+        self.suspect(number)
         record = self[number].record
         record.expires_at_ms = max(record.expires_at_ms, from_ms + record.timeout_ms)
         self.changed[number] = None

@@ -7,7 +7,7 @@ import pytest
 from lessor.core.errors import Corrupt
 from lessor.core.state.overdue import HeldLease, OverdueLeases, list_held, measure_promises
 from lessor.core.wire import versions
-from lessor.core.wire.commands import Adopt, Break, Claim, Command, ReportHost
+from lessor.core.wire.commands import FOREVER, Adopt, Break, Claim, Command, Ping, Release, ReportHost
 from lessor.core.wire.resources import Resource
 
 from ...support.leases import NAMESPACE, StateDriver, check_consistent
@@ -72,6 +72,18 @@ def test_a_lease_without_a_ttl_is_kept_by_extending_its_session(version: int, en
     assert list_held(leases.state) == [lease]
     leases.advance(1)
     assert list_held(leases.state) == []
+
+
+def test_a_session_that_only_its_node_extends_is_granted_nothing_until_it_returns() -> None:
+    leases = StateDriver()
+    paused, other = hold(leases, ttl_ms=0, session_ms=TTL_MS), hold(leases, "y", 60_000)
+    leases.claim(paused.session, "y", ttl_ms=0, wait_ms=FOREVER)
+    leases.advance(5_000)
+    keep(leases, paused)
+    leases.execute(other.session, Release(other.token))
+    assert list_held(leases.state) == [paused]
+    leases.execute(paused.session, Ping(()))
+    assert [lease.session for lease in list_held(leases.state)] == [paused.session] * 2
 
 
 def test_an_earlier_state_version_keeps_nothing() -> None:
