@@ -16,7 +16,6 @@ from lessor.client.sansio.acquire import AcquireTable
 from lessor.client.sansio.held_leases import HeldLeases
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared import waiting
-from lessor.client.shared.lease import BaseLease
 
 from ...support.tiers import mostly_slow
 from .test_conformance import api, call, scenario  # noqa: F401 - `api` is a fixture
@@ -140,20 +139,20 @@ async def test_a_resumed_lease_is_renewed_before_its_work_starts(api, monkeypatc
 @pytest.mark.parametrize("failures", [0, 1])
 @scenario
 async def test_a_recovered_lease_is_renewed_before_its_work_starts(api, monkeypatch, failures):
-    def receive_late(lease):
-        age_deadlines(lease._protocol._leases, None)
-        return receive(lease)
+    def recover_late(protocol, *, on_done, **options):
+        return recover(protocol, on_done=lambda got: (age_deadlines(protocol._leases, None), on_done(got)), **options)
 
     def fail(*_, on_done, **__):
         on_done(lessor.Unavailable("no response", indefinite=True))
 
-    token, receive = api.observer.acquire("x", ttl=TTL).token, BaseLease._received
-    monkeypatch.setattr(BaseLease, "_received", receive_late)
+    token, recover = api.observer.acquire("x", ttl=TTL).token, Protocol.recover
+    monkeypatch.setattr(Protocol, "recover", recover_late)
     successor = api.module.connect(session=api.observer.session_ticket())
     try:
         for _ in range(failures):
             with patch.object(Protocol, "renew_all", fail), pytest.raises(lessor.Unavailable):
                 await call(successor.recover)
+            assert not successor._connection.protocol.leases[token].is_in_use
         (lease,) = await call(successor.recover)
         assert lease.token == token
         assert lease.remaining() > TTL / 3
