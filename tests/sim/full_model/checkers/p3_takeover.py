@@ -76,5 +76,6 @@ class SupersededHolders(Checker):
             holder = record.session, record.attach
             if not record.ttl_ms:
                 continue
-            if self.holder[record.token] != holder and record.expires_at_ms > self.expiry_ms[record.token, holder]:
+            granted_ms = self.expiry_ms.get((record.token, holder), 0)
+            if self.holder[record.token] != holder and record.expires_at_ms > granted_ms:
                 raise self.fail(f"client {client.number} has extended token {record.token} since it was taken over")
