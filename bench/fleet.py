@@ -11,7 +11,6 @@ from collections.abc import Callable
 from dataclasses import asdict
 from itertools import count
 from pathlib import Path
-from typing import TypeVar
 
 import lessor
 
@@ -20,8 +19,6 @@ from .replica import Job
 
 TIMEOUT_S = 300
 POLL_S = 0.05
-
-T = TypeVar("T")
 
 
 class Fleet:
@@ -104,7 +101,7 @@ class Fleet:
     def _list_holders(self, role: str) -> list[str]:
         return [claim.holder for claim in self._client.describe((self.job.name, role)) if claim.token]
 
-    def _wait(self, check: Callable[[], T], failure: str) -> T:
+    def _wait[T](self, check: Callable[[], T], failure: str) -> T:
         deadline = time.monotonic() + TIMEOUT_S
         while not (result := check()):
             if exited := [replica for replica, process in self.processes.items() if process.poll() is not None]:

@@ -26,7 +26,7 @@ from lessor.core.wire import versions
 from lessor.testing.local_cluster import LocalCluster
 
 LAST_RELEASE = "7adaef22"
-"""The commit of release 0.14.0."""
+"""The commit of release 0.15.0."""
 
 HELD_LEASES = 20
 """The number of leases of each kind that are held throughout."""

@@ -18,9 +18,17 @@ True
 """
 
 # Lazy, because pytest loads this package in every environment where lessor is installed.
+lazy from importlib.util import find_spec
+
+lazy from ..core.extras import SERVER_PACKAGES
 lazy from .cluster import Cluster
 lazy from .launcher import ClusterFailed
 lazy from .shared_node import share_node
 lazy from .store_contract import StoreContract, check_store
 
 __all__ = ["Cluster", "ClusterFailed", "StoreContract", "check_store", "share_node"]
+
+
+def __dir__() -> list[str]:
+    """`help` reads each of these names, which fails without the server extra."""
+    return __all__ if all(map(find_spec, SERVER_PACKAGES)) else []
