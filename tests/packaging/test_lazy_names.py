@@ -22,6 +22,7 @@ with mock.patch("lessor.lock") as fake:
     assert lessor.lock is fake
 assert lessor.lock.__name__ == "lock"
 assert "embedded(" in pydoc.render_doc(lessor, renderer=pydoc.plaintext)
+assert "test kit" in pydoc.render_doc(lessor.testing)
 from lessor import *
 assert callable(connect) and lessor.store.StoreConfig and lessor.adapters and lessor.fencing
 for found in pkgutil.walk_packages(lessor.client.__path__, "lessor.client."):
