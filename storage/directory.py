@@ -50,7 +50,6 @@ from .sqlite import SqliteDatabase, SqliteStore
 from .store_files import COMMITS_FILE, describe_store_mismatch
 from .store_spec import CustomStore, StoreSpec, resolve_store
 from .write_ahead_log import has_stale_log, is_unopened
-lazy from .postgresql import PostgresqlStore  # psycopg is optional
 
 JOINED, CHANGED = "[]", "{}"
 """Sentinels that replace the member list if the node joined a running cluster or the membership has changed.
@@ -200,6 +199,8 @@ class DataDirectory:
             )
         if isinstance(store, CustomStore):
             return KeyValueBackend(store, self.path, self.identity.node)
+        from .postgresql import PostgresqlStore  # noqa: PLC0415 - optional, even under lazy_imports=all
+
         return PostgresqlStore(store, self.path / COMMITS_FILE, self.identity.node)
 
     @property

@@ -32,7 +32,6 @@ from .sidecars import copy_database
 from .sqlite import SqliteDatabase, SqliteStore
 from .store_files import COMMITS_FILE, NAME_FILE, STORE_DIRECTORY, describe_store_mismatch
 from .store_spec import CustomStore, StoreSpec, resolve_store
-lazy from .postgresql_copy import copy_to_sqlite  # psycopg is optional
 
 SCHEMAS: Final = (journal.SCHEMA, lease_schema.SCHEMA)
 
@@ -180,6 +179,8 @@ def _copy_databases(path: Path, scratch: Path, store: PostgresqlUrl | CustomStor
         if (path / STORE_DIRECTORY).exists():
             _copy_tree(path / STORE_DIRECTORY, scratch / STORE_DIRECTORY)
     elif store:
+        from .postgresql_copy import copy_to_sqlite  # noqa: PLC0415 - optional, even under lazy_imports=all
+
         return copy_to_sqlite(store, SCHEMAS, scratch)
     return {}
 
