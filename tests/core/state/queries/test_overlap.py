@@ -22,7 +22,7 @@ from ....support.tiers import mostly_slow
 from ...support.access import is_refused
 from ...support.timelines import Service
 
-EACH_VERSION = pytest.mark.parametrize("version", [versions.OVERLAP_LISTINGS - 1, versions.LATEST])
+EACH_VERSION = pytest.mark.parametrize("version", [versions.BASELINE, versions.LATEST])
 
 
 def run(function: Any, query: Any, path: tuple[str, ...], version: int = versions.LATEST) -> tuple[Any, list[str]]:
@@ -81,11 +81,11 @@ def test_the_queue_keeps_its_order_across_pages(version: int, monkeypatch: pytes
     monkeypatch.setattr(limits, "LIST_PAGE_MAX", 3)
     views, sent = run(operations.list_claims_on, service.query, ("x", "1"), version)
     assert [view.claim for view in views] == [status.claim for status in (*holders, *waiters, above, below)]
-    assert set(sent[1:]) == ({"ListClaims"} if version < versions.BASELINE else {"ListOverlapping", "ReadClaims"})
+    assert set(sent[1:]) == {"ListOverlapping", "ReadClaims"}
     excerpt, sent = run(operations.excerpt_path, service.query, ("x", "1"), version)
     assert (excerpt.held, excerpt.waiting) == (7, 5)
     assert [view.claim for view in excerpt.description.leases if view.waiting][:3] == [w.claim for w in waiters[:3]]
-    assert ("ListOverlapping" in sent) == (version == versions.LATEST)
+    assert "ListOverlapping" in sent
 
 
 def test_a_waiter_of_a_large_pool_is_found_by_its_last_name(monkeypatch: pytest.MonkeyPatch) -> None:
