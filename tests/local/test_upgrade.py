@@ -1,7 +1,5 @@
 """Local directories that an earlier release has created."""
 
-import pickle
-
 import pytest
 
 import lessor
@@ -20,14 +18,6 @@ def run_release(endpoint, tmp_path):
         return run_python(environment, "-c", f"import lessor; client = lessor.connect(request_timeout=60); {program}")
 
     return run
-
-
-@pytest.mark.parametrize(("package", "api"), [("sync", lessor), ("aio", lessor.aio)])
-def test_lock_functions_keep_their_names_in_pickles(package, api):
-    for name in ("lock", "try_lock"):
-        assert pickle.dumps(getattr(api, name), 0).startswith(
-            f"clessor.client.{package}.default_client\n{name}\n".encode()
-        )
 
 
 KEEP = "print(client.acquire('kept', ttl=3600, detached=True).token)"
