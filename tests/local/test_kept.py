@@ -140,6 +140,8 @@ NOT_KEPT = {
     "progress_timeout": f"{HOLD}, progress_timeout=1); hog()",
     "max_hold without a TTL": "lease = client.acquire('job', ttl=None, max_hold=TTL); hog()",
     "an idle cached lock without a TTL": "with client.cached_lock('job', ttl=None): pass\nhog()",
+    "no pings": "client = lessor.connect(sys.argv[1], session_timeout=2, auto_ping=False)\n"
+    "lease = client.acquire('job', ttl=None); hog()",
     "an idle cached lock": "with client.cached_lock('job', ttl=TTL): pass\nhog()",
     "a stopped event loop": "async def take():\n  c = lessor.aio.connect(sys.argv[1])\n"
     "  return c, await c.acquire('job', ttl=TTL)\n"

@@ -247,9 +247,10 @@ class Sessions:
     # --- keepalives --------------------------------------------------------------------------------------------------
 
     def extend(self, number: int, from_ms: int) -> None:
-        """Extend a session whose client is alive but silent. It could not use a grant, so its waiters get none."""
-        self.suspect(number)
+        """Extend the session of a live client. One that has missed a ping could not use a grant, so it gets none."""
         record = self[number].record
+        if 3 * (record.expires_at_ms - from_ms) < 2 * record.timeout_ms:  # a ping is due after a third
+            self.suspect(number)
         record.expires_at_ms = max(record.expires_at_ms, from_ms + record.timeout_ms)
         self.changed[number] = None
 

@@ -49,6 +49,17 @@ async def test_a_lease_that_is_not_renewed_is_not_worth_keeping(api):
     assert listener.changes == []
 
 
+@scenario
+async def test_a_lease_whose_holder_pings_by_hand_is_not_worth_keeping(api):
+    client = api.module.connect(auto_ping=False, session_timeout=600)
+    try:
+        listener = Listener(client)
+        await call(lambda: client.acquire("x", ttl=None))
+        assert listener.changes == []
+    finally:
+        await call(client.close)
+
+
 @pytest.mark.parametrize("auto_renew", [True, False])
 @scenario
 async def test_a_lease_without_a_ttl_is_worth_keeping(api, auto_renew):

@@ -86,6 +86,15 @@ def test_a_session_that_only_its_node_extends_is_granted_nothing_until_it_return
     assert [lease.session for lease in list_held(leases.state)] == [paused.session] * 2
 
 
+def test_a_report_that_a_ping_has_overtaken_passes_nobody_over() -> None:
+    leases = StateDriver()
+    lease = hold(leases, ttl_ms=0, session_ms=TTL_MS)
+    leases.advance(5_000)
+    leases.execute(lease.session, Ping(()))
+    keep(leases, lease)
+    assert not leases.state.open_sessions.unresponsive
+
+
 def test_an_earlier_state_version_keeps_nothing() -> None:
     leases = StateDriver(version=versions.KEPT_LEASES - 1)
     with pytest.raises(Corrupt):

@@ -22,12 +22,10 @@ from ....support.tiers import mostly_slow
 from ...support.access import is_refused
 from ...support.timelines import Service
 
-EACH_VERSION = pytest.mark.parametrize("version", [versions.BASELINE, versions.LATEST])
 
-
-def run(function: Any, query: Any, path: tuple[str, ...], version: int = versions.LATEST) -> tuple[Any, list[str]]:
+def run(function: Any, query: Any, path: tuple[str, ...]) -> tuple[Any, list[str]]:
     """Return the outcome of a client's steps, and the kinds of its requests."""
-    steps = function("n", path, SimpleNamespace(anchor=Anchor(), state_version=version))
+    steps = function("n", path, SimpleNamespace(anchor=Anchor()))
     sent = [next(steps)]
     try:
         while True:
@@ -71,18 +69,17 @@ def test_small_pages_add_up_to_one_large_description(cls: Any, seed: int, monkey
     assert paged
 
 
-@EACH_VERSION
-def test_the_queue_keeps_its_order_across_pages(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_queue_keeps_its_order_across_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     service = Service()
     above, below = service.acquire("above", reader("x")), service.acquire("below", reader("x", "1", "a"))
     holders = [service.acquire("holder", reader("x", "1")) for _ in range(5)]
     service.acquire("unrelated", "y")
     waiters = [service.acquire("waiter", "x/1") for _ in range(5)]
     monkeypatch.setattr(limits, "LIST_PAGE_MAX", 3)
-    views, sent = run(operations.list_claims_on, service.query, ("x", "1"), version)
+    views, sent = run(operations.list_claims_on, service.query, ("x", "1"))
     assert [view.claim for view in views] == [status.claim for status in (*holders, *waiters, above, below)]
     assert set(sent[1:]) == {"ListOverlapping", "ReadClaims"}
-    excerpt, sent = run(operations.excerpt_path, service.query, ("x", "1"), version)
+    excerpt, sent = run(operations.excerpt_path, service.query, ("x", "1"))
     assert (excerpt.held, excerpt.waiting) == (7, 5)
     assert [view.claim for view in excerpt.description.leases if view.waiting][:3] == [w.claim for w in waiters[:3]]
     assert "ListOverlapping" in sent
