@@ -123,22 +123,23 @@ def test_ended_is_set_on_both_release_and_loss(run: Callable[[Body], None]) -> N
 @pytest.mark.slow
 def test_a_loss_sets_the_event_and_calls_the_callbacks(run: Callable[[Body], None]) -> None:  # P8
     async def body(client: Client) -> None:
-        notifications: list[tuple[int, LeaseState]] = []
-        lost: list[str] = []
+        notifications: asyncio.Queue[tuple[int, LeaseState]] = asyncio.Queue()
+        lost: asyncio.Queue[str] = asyncio.Queue()
         lease = await client.acquire(
-            "x", ttl=0.3, auto_renew=False, on_lost=lambda lease: lost.append(lease.lost_reason)
+            "x", ttl=0.3, auto_renew=False, on_lost=lambda lease: lost.put_nowait(lease.lost_reason)
         )
-        lease.on_change(lambda lease, state: notifications.append((lease.token, state)))
+        lease.on_change(lambda lease, state: notifications.put_nowait((lease.token, state)))
         await lease.lost.wait()
-        await asyncio.sleep(0)
         assert (lease.state, lease.loss, lease.held) == (LeaseState.LOST, Loss.EXPIRED, False)
-        assert notifications == [(lease.token, LeaseState.LOST)]
-        assert [why.startswith("it expired") for why in lost] == [True], "possibly while this process was stalled"
+        assert await notifications.get() == (lease.token, LeaseState.LOST)
+        assert (await lost.get()).startswith("it expired"), "possibly while this process was stalled"
         with pytest.raises(LeaseLost) as caught:
             lease.check()
         assert caught.value.loss is Loss.EXPIRED
         with pytest.raises(LeaseLost):
             await lease.renew()
+        await client.describe("x")  # a second call of either callback would have been delivered before this response
+        assert (notifications.qsize(), lost.qsize()) == (0, 0)
 
     run(body)
 
