@@ -13,8 +13,8 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final, Self
 
+from ...platforms.internal_threads import mark_internal_thread
 from ...platforms.posix import register_at_fork
-from ...transport.internal_threads import mark_internal_thread
 from ...transport.ports import format_listener_url
 from .page import Page
 

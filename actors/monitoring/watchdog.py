@@ -9,7 +9,7 @@ from ...core.diagnostics.conditions import prevents_readiness
 from ...core.diagnostics.diagnosis import EXIT_TIMEOUT_S, diagnose_starting
 from ...core.diagnostics.health import LIVENESS_TIMEOUT_S, STARTUP_TIMEOUT_S
 from ...core.wire.requests import Condition
-from ...transport.internal_threads import mark_internal_thread
+from ...platforms.internal_threads import mark_internal_thread
 from ..errors import NodeHung
 from .addresses import AddressWatch
 from .monitor import Monitor

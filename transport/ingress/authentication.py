@@ -12,7 +12,7 @@ from typing import Final
 import zmq
 from zmq.auth import Authenticator
 
-from ..internal_threads import mark_internal_thread
+from ...platforms.internal_threads import mark_internal_thread
 from ..security.keys import Keyring
 from ..sockets import ZAP_CLIENTS, ZAP_NODES, SecureContext
 from ..waker import make_waker

@@ -13,7 +13,7 @@ from typing import Final
 import zmq
 
 from ...core import limits
-from ..internal_threads import mark_internal_thread
+from ...platforms.internal_threads import mark_internal_thread
 from ..sockets import Port
 from ..waker import make_waker
 from .guard import CounterSink, IngressGuard

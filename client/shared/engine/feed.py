@@ -19,9 +19,9 @@ from ....core.endpoints import for_role
 from ....core.errors import Malformed
 from ....platforms import native
 from ....platforms.fd_limits import NoDescriptors
+from ....platforms.internal_threads import is_internal_thread, mark_internal_thread
 from ....transport import sockets
 from ....transport.feed_subscriber import FeedSubscriber, decode_event
-from ....transport.internal_threads import is_internal_thread, mark_internal_thread
 from ....transport.local.endpoint import find_directory
 from ....transport.subscriptions import CHECK_CONNECTED_MS, CHECK_MS
 from ....transport.topics import encode_topic

@@ -112,10 +112,17 @@ def test_a_process_that_computes_keeps_what_it_has(namespace_url, case):
         assert any(run(program, case, namespace_url, str(ttl)) == "kept\n" for ttl in escalating_timeouts(2))
 
 
-@pytest.mark.slow
-def test_a_task_that_makes_long_c_calls_keeps_its_lock(namespace_url):
+@pytest.mark.parametrize(
+    "place",
+    [
+        pytest.param("in a task", marks=pytest.mark.slow),
+        *[pytest.param(place, marks=pytest.mark.deep) for place in ("in a thread", "beside a node")],
+    ],
+)
+def test_a_holder_that_makes_long_c_calls_keeps_its_lock(namespace_url, place):
+    """The calls grow with the TTL, so a longer one allows only for a machine that stalls."""
     program = read_program(__file__, "busy_holder.py")
-    assert any(run(program, "long calls", namespace_url, str(ttl)) == "kept\n" for ttl in (4, 4, 40))
+    assert any(run(program, f"long calls {place}", namespace_url, str(ttl)) == "kept\n" for ttl in (4, 16, 40))
 
 
 @pytest.mark.parametrize("rule", RULES)

@@ -12,6 +12,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import lessor.aio
+from lessor.client.shared.engine.sockets import Pump
 from lessor.client.shared.engine.thread import IDLE_MS
 
 case, url, ttl = sys.argv[1], sys.argv[2], float(sys.argv[3])
@@ -24,26 +25,33 @@ def compute(seconds=1.5 * ttl):
         pass
 
 
-def hold(url=url, *, lease_ttl=ttl, **options):
+def hold(url=url, *, work=compute, lease_ttl=ttl, **options):
     with lessor.connect(url, **options) as client, client.lock("x", ttl=lease_ttl) as lease:
-        compute()
+        work()
         return bool(client.validate(lease.token))
 
 
-def hold_in_thread():
+def hold_in_thread(work=compute):
     with ThreadPoolExecutor(1) as pool:
-        return pool.submit(hold).result()
+        return pool.submit(hold, work=work).result()
 
 
-def hold_on_embedded_node():
+def hold_on_embedded_node(work=compute):
     with lessor.embedded() as node:
-        return hold(node.endpoints)
+        return hold(node.endpoints, work=work)
 
 
 def make_long_calls():
-    end = time.monotonic() + 1.5 * ttl
-    while time.monotonic() < end:
-        ctypes.PyDLL(None).usleep(300_000)  # this keeps the GIL
+    """The engine loses the GIL several times for each packet, as it may on a crowded machine."""
+
+    def send_slowly(pump, packets):
+        for _ in range(8 * len(packets)):
+            time.sleep(0.0002)
+        return send(pump, packets)
+
+    send, Pump.send = Pump.send, send_slowly
+    for _ in range(12):
+        ctypes.PyDLL(None).usleep(int(1e6 * ttl / 8))  # this keeps the GIL
 
 
 async def hold_in_task(work=compute):
@@ -82,7 +90,9 @@ CASES = {
     "blocking": hold,
     "thread": hold_in_thread,
     "asyncio": lambda: asyncio.run(hold_in_task()),
-    "long calls": lambda: asyncio.run(hold_in_task(make_long_calls)),
+    "long calls in a task": lambda: asyncio.run(hold_in_task(make_long_calls)),
+    "long calls in a thread": lambda: hold_in_thread(make_long_calls),
+    "long calls beside a node": lambda: hold_on_embedded_node(make_long_calls),
     "session": lambda: hold(lease_ttl=None, session_timeout=ttl),
     "queue": wait_in_queue,
     "shard": run_shard,
