@@ -57,11 +57,20 @@ def test_the_cpu_time_tells_a_pause_from_a_starved_engine(cpu_share, cause):
     assert holder.stall(TTL_MS, cpu_share) == holder.loss == cause
 
 
-def test_an_engine_that_gets_a_turn_now_and_then_is_still_starved():
-    holder = Holder()
+@pytest.mark.parametrize("ttl_ms", [TTL_MS, 0])
+@pytest.mark.parametrize("cpu_share", [0, 1])
+def test_stalls_between_which_a_renewal_goes_unanswered_are_not_the_cause(cpu_share, ttl_ms):
+    holder = Holder(ttl_ms)
     holder.cut_off()
-    for _ in range(TTL_MS // 3_000):
-        holder.stall(3_000, cpu_share=1)
+    for _ in range(TTL_MS // 1_000):
+        holder.stall(1_000, cpu_share)
+    assert holder.loss == OUTAGE
+
+
+def test_an_engine_that_gets_no_turn_after_its_renewal_is_starved():
+    holder = Holder()
+    holder.stall(TTL_MS // 2, cpu_share=1)
+    holder.stall(TTL_MS, cpu_share=1)
     assert holder.loss == STARVED
 
 
