@@ -2,93 +2,145 @@
 
 Our thread gives up the GIL for each I/O, and the short switch interval preempts it too. In a series of long calls, each
 of these costs it a whole call, so that one renewal could take longer than a TTL. So a thread that finds itself late has
-the others wait, at their next function call or loop iteration, until it has caught up.
+the others wait, at their next Python function or loop iteration, until it has caught up.
 
 Nothing here takes a lock, because the waiting threads may hold any, and may be interrupted or fork.
 """
 
 import math
 import sys
-import time
-from itertools import starmap
-from operator import call
-from typing import Final
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from itertools import chain, compress, starmap
+from operator import call, lt
+from typing import Any, Final
 
 from . import native
+from .clock import awake_ns
 from .internal_threads import is_internal_thread
 
-STALL_S: Final = 0.2
+STALL_NS: Final = 200_000_000
 """A delay that neither the short interval nor a garbage collection is likely to cause."""
 
-PAUSE_SHARE, PAUSE_S_MAX = 0.1, 0.5
-"""The longest pause, relative to the stall and in seconds. It lasts so long in an outage, or if we need a lock that a
-waiting thread holds."""
+PAUSE_DIVISOR, PAUSE_NS_MAX = 10, 500_000_000
+"""A pause lasts for at most a tenth of its stall, and half a second. It takes that long in an outage, or if we need a
+lock that a waiting thread holds."""
+
+WARY_POLLS: Final = 4
+"""How many polls after a stall begin a pause even if they are on time. A poll may time out just as a long call ends,
+and the next call would then interrupt the turn."""
 
 _TOOL: Final = "lessor"
-_EVENTS: Final = (sys.monitoring.events.CALL, sys.monitoring.events.JUMP)
+_TOOL_IDS: Final = (4, 3)  # the ones that `sys.monitoring` reserves for nobody
+_EVENTS: Final = (sys.monitoring.events.PY_START, sys.monitoring.events.JUMP)
+"""Signal handlers can run at these points anyway. Before a C call, their exceptions would skip a lock's `__exit__`."""
 
-_pauses: dict[LongCalls, float] = {}  # with the time at which each ends at the latest
+_get_thread_id: Final[Callable[[], int]] = native.get_original("_thread", "get_ident")
+
+
+@dataclass(slots=True, eq=False)
+class _Pause:
+    limit_ns: int = PAUSE_NS_MAX
+    threads: set[int] | None = None  # those that existed when it began, once known. Any later one was started by us
+
+
+_pauses: set[_Pause] = set()
 
 
 class LongCalls:
-    """Notices when one thread is late, and pauses the application's threads for it."""
+    """Notices when one thread is late, and pauses the application's threads for it.
 
-    def __init__(self) -> None:
+    Until the pause has begun, this thread can be preempted after any call, and then waits for another long one. So the
+    steps are chained by iterators, which run them all within a single C call.
+    """
+
+    def __init__(self, on_stall: Callable[[int], object] = lambda _: None) -> None:
+        """`on_stall` is called with the length of each stall in milliseconds, once its pause has begun."""
         self.is_pausing = False
-        self._due_at = math.inf
-        self._is_enabled = False
+        self._on_stall = on_stall
+        self._due_ns = self._pause_end_ns = math.inf
+        self._is_urgent = False
+        self._wary_polls = 0
+        self._pause = _Pause()
+        self._steps = [(_pauses.add, self._pause), *_SETUPS[_TOOL_IDS[0]]]
 
-    def expect_wait(self, timeout_ms: int | None, *, is_urgent: bool) -> None:
-        """Call this before each poll, with its timeout, and with whether a delay could do harm."""
-        self._due_at = math.inf if timeout_ms is None else time.monotonic() + timeout_ms / 1000
-        self._is_enabled = is_urgent
+    def poll(self, poll: Callable[[Any], list[Any]], timeout_ms: int | None, *, is_urgent: bool) -> list[Any]:
+        """Return `poll(timeout_ms)`, and check the time around it. `is_urgent` says whether a delay could do harm."""
+        if (now_ns := awake_ns()) - self._due_ns >= STALL_NS and self._is_urgent:
+            self.check()
+            timeout_ms = 0  # the caller computed it before the stall
+        self._is_urgent = is_urgent
+        self._due_ns = math.inf if timeout_ms is None else now_ns + 1_000_000 * timeout_ms
+        if now_ns >= self._pause_end_ns:
+            self.end_pause()
+        late_ns = self._due_ns + STALL_NS if is_urgent else math.inf
+        if self._wary_polls and is_urgent and not self.is_pausing:
+            late_ns, self._wary_polls = 0, self._wary_polls - 1
+        if_late = compress([self._steps], map(partial(lt, late_ns), iter(awake_ns, None)))
+        results: list[list[Any]] = []
+        try:
+            results += starmap(call, chain([(poll, timeout_ms)], chain.from_iterable(if_late)))
+        except ValueError:  # the tool ID is in use
+            if not results:
+                raise
+        if len(results) > 1:
+            self._begin_pause()
+            self.check()
+        else:
+            self._due_ns = min(self._due_ns, awake_ns())
+        return results[0]
 
-    def check(self) -> float:
-        """Call this first after each poll, and after other I/O. Return the stall that has begun a pause, or 0.
+    def check(self) -> None:
+        """Call this after anything else that may have given up the GIL."""
+        if (stall_ns := (now_ns := awake_ns()) - self._due_ns) < 0:
+            self._due_ns = now_ns
+        elif stall_ns >= STALL_NS and self._is_urgent:
+            self._pause.limit_ns = min(int(stall_ns // PAUSE_DIVISOR), PAUSE_NS_MAX)
+            self._begin_pause()
+            self._due_ns, self._wary_polls = now_ns, WARY_POLLS
+            self._on_stall(int(stall_ns // 1_000_000))
 
-        It does as little as it can before the pause begins, because this thread is preempted within 0.1 ms.
-        """
-        if (stall_s := (now := time.monotonic()) - self._due_at) < 0:
-            self._due_at = now
-        if stall_s < STALL_S or not self._is_enabled:
-            return 0.0
-        _pauses[self] = now + min(PAUSE_SHARE * stall_s, PAUSE_S_MAX)
+    def _begin_pause(self) -> None:
+        _pauses.add(self._pause)
         _intercept()
-        self._due_at, self.is_pausing = now, True
-        return stall_s
+        self._pause.threads = set(sys._current_frames())  # noqa: SLF001 - it is documented, and knows every thread
+        self.is_pausing, self._pause_end_ns = True, awake_ns() + self._pause.limit_ns
 
     def end_pause(self) -> None:
-        if self.is_pausing:
-            self.is_pausing = False
-            _pauses.pop(self, None)
-            _stop_intercepting()
-
-
-def _is_paused() -> bool:
-    return time.monotonic() < max(_pauses.copy().values(), default=0.0)
+        _pauses.discard(self._pause)
+        self.is_pausing, self._pause_end_ns, self._pause.threads = False, math.inf, None
+        _stop_intercepting()
 
 
 def _wait(*_: object) -> None:
-    if not is_internal_thread():
-        while _is_paused():
-            native.sleep(0.001)
-        _stop_intercepting()  # our thread may be asleep, or may not exist in a forked child
+    if is_internal_thread():
+        return
+    thread, began_ns = _get_thread_id(), awake_ns()
+    for pause in list(_pauses):
+        while pause in _pauses and ((threads := pause.threads) is None or thread in threads):
+            if awake_ns() - began_ns < pause.limit_ns:
+                native.sleep(0.001)
+            else:  # its thread may be asleep, or may not exist in a forked child
+                _pauses.discard(pause)
+    _stop_intercepting()
 
 
-_SETUPS: Final = {
+_SETUPS: Final[dict[int, list[tuple[Any, ...]]]] = {
     tool_id: [
         (sys.monitoring.use_tool_id, tool_id, _TOOL),
         *[(sys.monitoring.register_callback, tool_id, event, _wait) for event in _EVENTS],
         (sys.monitoring.set_events, tool_id, sum(_EVENTS)),
     ]
-    for tool_id in (4, 3)  # the IDs that `sys.monitoring` reserves for nobody
+    for tool_id in _TOOL_IDS
 }
 
 
 def _intercept() -> None:
-    for tool_id, setup in _SETUPS.items():
+    """Have every thread call `_wait`."""
+    for tool_id in _TOOL_IDS:
         try:
-            list(starmap(call, setup))  # a single C call, in which this thread cannot be preempted
+            list(starmap(call, _SETUPS[tool_id]))
         except ValueError:
             if sys.monitoring.get_tool(tool_id) not in (_TOOL, None):
                 continue
@@ -96,9 +148,9 @@ def _intercept() -> None:
 
 
 def _stop_intercepting() -> None:
-    """Free the ID, after which code runs at full speed again."""
-    for tool_id in _SETUPS:
-        if sys.monitoring.get_tool(tool_id) == _TOOL and not _is_paused():
+    """Unless a pause is left, free the ID, after which code runs at full speed again."""
+    for tool_id in _TOOL_IDS:
+        if not _pauses and sys.monitoring.get_tool(tool_id) == _TOOL:
             sys.monitoring.free_tool_id(tool_id)
-    if _is_paused():  # by another thread, which may have found the ID still in use
-        _intercept()
+            if _pauses:  # one has just begun, and found the ID still in use
+                _intercept()
