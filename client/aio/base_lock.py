@@ -57,4 +57,9 @@ class BaseLock(AsyncOnly, ABC):
         /,
         statement: WithStatement,
     ) -> None:
-        """Release `statement.entry` and reset it. It is None if `__aexit__` was called directly."""
+        """Release `statement.entry` and reset it. It is None if `__aexit__` was called directly.
+
+        Raises:
+            LeaseLost: the lease was lost inside the block, or its client was closed.
+            LockMisused: this was called directly and there is no unique matching lease; nothing was released.
+        """

@@ -58,4 +58,9 @@ class BaseLock(BlockingOnly, ABC):
         /,
         statement: WithStatement,
     ) -> None:
-        """Release `statement.entry` and reset it. It is None if `__exit__` was called directly."""
+        """Release `statement.entry` and reset it. It is None if `__exit__` was called directly.
+
+        Raises:
+            LeaseLost: the lease was lost inside the block, or its client was closed.
+            LockMisused: this was called directly and there is no unique matching lease; nothing was released.
+        """

@@ -47,7 +47,7 @@ def test_a_closed_client_sets_its_mark_after_an_outage(world, client, lease, out
     complete(client, lease, encode)
     closing = client.close()
     world.run(outage_ms)
-    assert client.protocol.is_close_postponed
+    assert client.protocol._postponed_close is not None
     world.delivery = delivered
     world.finish(closing)
     assert (count_marks(world), client.protocol.closed, client.protocol.is_close_unconfirmed) == (1, True, False)
