@@ -11,6 +11,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from concurrent.futures import ProcessPoolExecutor
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -19,6 +20,7 @@ BUILD = MODEL.parent.parent / "build" / "model"
 
 CPU_SECONDS_MAX = 120  # for each tool; a limit on elapsed time would fail on a busy machine
 MEMORY_MB = 2048
+JOBS = 2
 DEPTH = 10_000
 
 # Spin exits with 0 and reports no errors even if the search was incomplete.
@@ -191,12 +193,12 @@ def main() -> int:
         print(f"{' and '.join(missing)} not found; on Debian: apt-get install spin gcc libc6-dev", file=sys.stderr)
         return 1
     passed = True
-    for name in arguments.names or checks:
-        result = run_check(checks[name])
-        passed &= result.passed
-        verdict = "ok" if result.passed else "FAILED"
-        line = f"{verdict:6} {name:21} {result.states:>9,} states {result.cpu_seconds:5.1f} s  {result.detail}"
-        print(json.dumps(asdict(result)) if arguments.json else line, flush=True)
+    with ProcessPoolExecutor(JOBS) as pool:  # processes, so that each counts only the CPU time of its own tools
+        for result in pool.map(run_check, [checks[name] for name in dict.fromkeys(arguments.names or checks)]):
+            passed &= result.passed
+            verdict, name = "ok" if result.passed else "FAILED", result.name
+            line = f"{verdict:6} {name:21} {result.states:>9,} states {result.cpu_seconds:5.1f} s  {result.detail}"
+            print(json.dumps(asdict(result)) if arguments.json else line, flush=True)
     return 0 if passed else 1
 
 
