@@ -21,7 +21,7 @@ from ..support.patience import python_path
 from ..support.platforms import needs_linux
 from ..support.project import ROOT
 from ..support.sockets import HOST, free_port
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 
 
@@ -37,7 +37,7 @@ def run(program: str, *arguments: str) -> str:
     return result.stdout.strip()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_forked_child_keeps_neither_the_ports_nor_the_directory_of_its_parents_node(tmp_path: Path) -> None:
     program = read_program(__file__, "fork_frees_ports.py")
     assert run(program, str(tmp_path)) == "True"
@@ -157,7 +157,7 @@ def test_stopping_from_one_of_the_nodes_own_threads_does_not_deadlock(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("module", "is_extra"), mostly_slow([("pykka", True), ("sqlite_utils", True), ("sqlite3", False)])
+    ("module", "is_extra"), mostly_deep(mostly_slow([("pykka", True), ("sqlite_utils", True), ("sqlite3", False)]))
 )
 def test_only_a_missing_server_package_is_reported_as_a_missing_extra(module: str, *, is_extra: bool) -> None:
     program = """

@@ -31,7 +31,7 @@ from lessor.transport.ports import AddressInUse
 from ..support.nodes import break_commits, lock_once, node_ports, wait_ports_released
 from ..support.shortages import refuse_thread
 from ..support.sockets import HOST, RawClient, fetch_status, free_endpoints, free_port, is_free, make_context
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 from .conftest import Nodes
 
@@ -213,7 +213,7 @@ def test_a_damaged_database_is_reported_and_nothing_stays_running(nodes: Cluster
     until(lambda: threading.active_count() <= threads, "the threads to end")
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_node_refuses_to_run_with_assertions_disabled(tmp_path: Path) -> None:
     program = (
         "import sys; from pathlib import Path; from lessor.actors.node import Node, NodeConfig\n"
@@ -346,7 +346,7 @@ def test_tokens_keep_increasing_after_a_full_cluster_restart(nodes: ClusterFacto
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("victim", ["a follower", "the leader"])
+@pytest.mark.parametrize("victim", mostly_deep(["a follower", "the leader"]))
 def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
     nodes: ClusterFactory, victim: str, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -16,7 +16,7 @@ from lessor.fencing import GuardBusy, SqlGuard, StaleSnapshot, StaleToken, resou
 
 from ..docs.manual import example
 from ..support import databases
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 from . import stacks
 from .sites import NAME, STACKS, make_site, site_cases
@@ -75,7 +75,7 @@ def successor_on(site, isolation=None):
 
 
 @READ_COMMITTED
-@pytest.mark.parametrize(("name", "other"), RELATIVES)
+@pytest.mark.parametrize(("name", "other"), mostly_deep(RELATIVES))
 def test_a_second_commit_cannot_hide_behind_a_successors_savepoint(site, job, observer, name, other):
     commit_batch(job, lease := observer.acquire(name, ttl=600))
     lose_unnoticed(observer, lease)
@@ -160,7 +160,9 @@ def test_a_transaction_that_has_missed_a_predecessors_commit_cannot_commit_regar
 @on(("postgresql", None, "django"))
 @pytest.mark.parametrize(
     ("isolation", "name", "other"),
-    [("REPEATABLE READ", *pair) for pair in RELATIVES] + [("SERIALIZABLE", *pair) for pair in RELATIVES[:2]],
+    mostly_deep(
+        [("REPEATABLE READ", *pair) for pair in RELATIVES] + [("SERIALIZABLE", *pair) for pair in RELATIVES[:2]]
+    ),
 )
 @pytest.mark.parametrize("during_pruning", [False, True])
 def test_a_snapshot_between_two_commits_is_refused(

@@ -396,7 +396,7 @@ def test_a_tooz_block_refuses_a_write_that_would_commit_after_it(database, alias
     assert database.balance() == 0
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_once_does_not_wait_for_djangos_thread_if_there_is_no_database(namespace_url):
     program = """
 import asyncio, sys, threading, django.db, lessor.aio

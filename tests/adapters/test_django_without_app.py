@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from ..support.tiers import mostly_deep
+
 
 def run_program(name: str, *arguments: str, options: tuple[str, ...] = ()) -> Any:
     """Return what a program prints as JSON."""
@@ -37,7 +39,7 @@ def test_the_checks_need_no_app(node: Any) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mode", ["normal", "all"])
+@pytest.mark.parametrize("mode", mostly_deep(["normal", "all"]))
 def test_the_first_lock_of_a_process_sees_its_writes(namespace_url: str, mode: str) -> None:
     """An import installs the check, so it must not wait until the release asks for the writes."""
     options = ("-X", f"lazy_imports={mode}")

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from ..support.children import read_program
+from ..support.tiers import mostly_deep
 from ..support.timeouts import EXTEND_CLOSE_TIMEOUTS
 from ..support.waiting import until
 
@@ -13,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("action", ["commit", "leave"])
-@pytest.mark.parametrize("framework", ["django", "sqlalchemy"])
+@pytest.mark.parametrize("framework", mostly_deep(["django", "sqlalchemy"]))
 def test_its_lock_is_released_only_after_the_exit_handlers(node, observer, framework, action):
     program = EXTEND_CLOSE_TIMEOUTS + read_program(__file__, "open_at_exit.py")
     command = [sys.executable, "-c", program, framework, action, node.endpoints, observer.namespace]

@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from ..support.tiers import mostly_deep
+
 
 @pytest.mark.slow
-@pytest.mark.parametrize("framework", ["django", "sqlalchemy"])
+@pytest.mark.parametrize("framework", mostly_deep(["django", "sqlalchemy"]))
 def test_a_greenlet_cannot_join_the_transaction_of_another(node, framework):  # P3
     pytest.importorskip("gevent")
     command = [
@@ -21,7 +23,7 @@ def test_a_greenlet_cannot_join_the_transaction_of_another(node, framework):  # 
     assert done.stdout.split() == ["refused"] * 3 + ["entered"] * 3, done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_patched_threads_can_hand_a_session_over(node):
     pytest.importorskip("gevent")
     program = f"""

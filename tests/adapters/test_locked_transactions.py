@@ -16,7 +16,7 @@ from lessor.fencing.paths import Fence
 from ..support import databases
 from ..support.missed_notices import miss_notices
 from ..support.names import UNICODE_NAME
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 from .sites import NAME, STACKS, make_site, site_cases
 
@@ -32,7 +32,7 @@ def transaction(site):
         yield transaction
 
 
-@pytest.mark.parametrize(("end", "balance"), mostly_slow([("commit", 5), ("rollback", 0), ("close", 0)]))
+@pytest.mark.parametrize(("end", "balance"), mostly_deep(mostly_slow([("commit", 5), ("rollback", 0), ("close", 0)])))
 def test_the_lock_is_released_after_the_transaction_has_ended(site, observer, end, balance):
     with site.open() as transaction:
         lease = transaction.lock(NAME, ttl=600)
@@ -89,7 +89,7 @@ def supersede_before_the_fence(site, observer, monkeypatch, name, *, pruned=Fals
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("pruned", mostly_slow([False, True]))
+@pytest.mark.parametrize("pruned", mostly_deep(mostly_slow([False, True])))
 def test_a_holder_that_is_superseded_before_its_fence_reads_nothing(site, transaction, observer, monkeypatch, pruned):
     supersede_before_the_fence(site, observer, monkeypatch, NAME, pruned=pruned)
     with pytest.raises(StaleToken) as raised:
@@ -98,7 +98,7 @@ def test_a_holder_that_is_superseded_before_its_fence_reads_nothing(site, transa
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("history", mostly_slow(["new name", "known name", "pruned", "pruned again"]))
+@pytest.mark.parametrize("history", mostly_deep(mostly_slow(["new name", "known name", "pruned", "pruned again"])))
 def test_an_older_snapshot_is_never_read(site, transaction, observer, history):
     if (site.database.kind, site.isolation) == ("mariadb", "SERIALIZABLE"):
         pytest.skip("there are no snapshots: the first read would block the other writer")
@@ -202,7 +202,7 @@ def test_a_holder_that_a_relative_has_superseded_reads_nothing(site, transaction
 
 @pytest.mark.slow
 @RELATIVES
-@pytest.mark.parametrize("is_known", mostly_slow([False, True]))
+@pytest.mark.parametrize("is_known", mostly_deep(mostly_slow([False, True])))
 def test_an_older_snapshot_never_overwrites_a_relative(site, transaction, name, other, is_known):
     if (site.database.kind, site.isolation) == ("mariadb", "SERIALIZABLE"):
         pytest.skip("there are no snapshots: the first read would block the other writer")
@@ -223,7 +223,9 @@ def test_an_older_snapshot_never_overwrites_a_relative(site, transaction, name, 
 
 
 @pytest.mark.parametrize(
-    "segment", mostly_slow([UNICODE_NAME, "\U0010ffff", "\U0010ffffx"]), ids=["mixed", "marker", "past marker"]
+    "segment",
+    mostly_deep(mostly_slow([UNICODE_NAME, "\U0010ffff", "\U0010ffffx"])),
+    ids=["mixed", "marker", "past marker"],
 )
 def test_a_parent_sees_a_child_of_any_name(site, transaction, observer, monkeypatch, segment):
     supersede_before_the_fence(site, observer, monkeypatch, ("account", segment))

@@ -11,6 +11,7 @@ import pytest
 
 from lessor.fencing import StaleSnapshot, resource_of
 
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 from .sites import NAME, make_site, site_cases
 from .stacks import open_stack
@@ -59,7 +60,9 @@ def fence_in_savepoint(successor, observer, by_name):
 
 
 @pytest.mark.parametrize(("by_name", "noticed_by"), [(True, "commit"), (False, "lock")])
-@pytest.mark.parametrize(("name", "is_known"), [(NAME, False), (NAME, True), (PARENT, False), (CHILD, True)])
+@pytest.mark.parametrize(
+    ("name", "is_known"), mostly_deep([(NAME, False), (NAME, True), (PARENT, False), (CHILD, True)])
+)
 def test_a_predecessors_commit_is_noticed(site, observer, *, name, is_known, by_name, noticed_by):
     if name == CHILD and site.isolation == "SERIALIZABLE":
         pytest.skip("a parent does not check its children at this level")

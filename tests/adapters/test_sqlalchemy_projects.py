@@ -19,6 +19,7 @@ from lessor.client.sync import default_client
 from lessor.fencing import GuardBusy
 
 from ..support import databases, postgres
+from ..support.tiers import mostly_deep
 from .stacks import Account, Base, SqlAlchemy, make_engine
 
 pytestmark = pytest.mark.usefixtures("observer")
@@ -109,7 +110,7 @@ def deposit_concurrently(database, sessions, lock):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "setup", ["small pool", "pooler", "schema", "translated schema", "REPEATABLE READ", "SERIALIZABLE"]
+    "setup", mostly_deep(["small pool", "pooler", "schema", "translated schema", "REPEATABLE READ", "SERIALIZABLE"])
 )
 def test_it_is_right_where_the_databases_own_locks_are(database, stack, setup):
     sessions = make_sessions(setup, database, stack)

@@ -111,6 +111,7 @@ def test_after_a_partial_restore_the_minority_is_replaced(site, restored):
     site.check_guarantees()
 
 
+@pytest.mark.deep
 def test_a_member_that_lost_its_data_is_replaced(site):
     site.set_aside(3)
     advice = "start it with --join on an empty directory, and run `lessor member replace 3`"
@@ -121,6 +122,7 @@ def test_a_member_that_lost_its_data_is_replaced(site):
     site.check_guarantees()
 
 
+@pytest.mark.deep
 def test_tokens_that_are_too_low_are_raised_by_a_restore(site):
     init = ("init", "--tokens-above", str(site.last_token + 1_000))
     assert "restoring a fresh backup" in site.run(*init).err
@@ -131,6 +133,7 @@ def test_tokens_that_are_too_low_are_raised_by_a_restore(site):
     site.succeed(*init)
 
 
+@pytest.mark.deep
 def test_a_cluster_that_has_lost_every_disk_is_restored_instead_of_initialized(site):
     site.set_aside(1, 2, 3)
     site.join(1, 2, 3)
@@ -469,6 +472,7 @@ def test_members_that_a_disk_snapshot_has_made_diverge_are_restored(site):
     site.check_guarantees()
 
 
+@pytest.mark.deep
 def test_a_member_whose_log_is_longer_than_its_leaders_is_reported_and_cannot_be_made_the_leader(site, monkeypatch):
     monkeypatch.setattr(limits, "JOURNAL_POSITIONS_SAVE_INTERVAL_MS", 0)
     for node in (1, 2, 3):

@@ -67,7 +67,7 @@ sys.exit(main())
 """
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_serve_trims_the_heap_after_a_flood(tmp_path) -> None:
     options = ["--node-id", "1", "--cluster", f"1={free_endpoints(1)[1]}", "--data", str(tmp_path / "data")]
     assert subprocess.call([sys.executable, "-c", SERVING, "serve", *options], timeout=60) == 42

@@ -19,7 +19,7 @@ from lessor.client.sync.recipes import markers
 from lessor.client.sync.recipes.markers import Start, make_marker_data, mark_start
 
 from ..support.nodes import running_node
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 from .commands import CliResult, Run
 
@@ -160,7 +160,7 @@ def test_a_lock_delay_on_a_marker_is_explained_for_its_job(client: lessor.Client
     assert start_job(client, 60)
 
 
-@pytest.mark.parametrize(("name", "pinned"), [("a", ("a", "b")), ("job", ("job.started",))])
+@pytest.mark.parametrize(("name", "pinned"), mostly_deep([("a", ("a", "b")), ("job", ("job.started",))]))
 @pytest.mark.slow
 def test_a_pin_that_keeps_an_overdue_lease_is_named(
     service: str, client: lessor.Client, cli: Run, name: str, pinned: tuple[str, ...]
@@ -224,7 +224,9 @@ def test_a_restore_does_not_extend_min_hold(cli: Run, restore: Restore, endpoint
 
 @pytest.mark.parametrize(
     "options",
-    mostly_slow([{"every": "1d"}, {}, {"min_hold": "1h"}, {"timeout": 0.05}, {"every": "1d", "timeout": 0.05}]),
+    mostly_deep(
+        mostly_slow([{"every": "1d"}, {}, {"min_hold": "1h"}, {"timeout": 0.05}, {"every": "1d", "timeout": 0.05}])
+    ),
 )
 @pytest.mark.parametrize("api", mostly_slow([lessor, lessor.aio]))
 def test_singleton_warns_of_a_run_that_a_restore_has_skipped(restore: Restore, endpoint: str, caplog, api, options):

@@ -10,6 +10,7 @@ import pytest
 from lessor.cli.collector import loading_state
 
 from ..support.sockets import free_endpoints
+from ..support.tiers import mostly_deep
 
 
 def test_the_collector_resumes_after_an_error_and_can_free_what_was_loaded() -> None:
@@ -45,7 +46,7 @@ sys.exit(main())
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("nodes", "options"),
-    [(1, ()), (1, ("--join",)), (3, ("--join",))],
+    mostly_deep([(1, ()), (1, ("--join",)), (3, ("--join",))]),
     ids=["serving", "waiting for init", "waiting to be admitted"],
 )
 def test_serve_pauses_the_collector_only_to_load_the_state(

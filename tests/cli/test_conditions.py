@@ -157,7 +157,7 @@ def test_a_failed_command_gives_recovery_advice_once(deployment: Deployment, tmp
     assert result.err.count("--from-data") == 1
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_joining_node_reports_its_install_and_a_disk_that_hangs_in_it(
     deployment: Deployment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -356,7 +356,7 @@ def test_a_store_that_hangs_while_the_cluster_is_idle(deployment: Deployment, mo
         unblock.set()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_node_notifies_systemd_before_it_has_a_leader(tmp_path: Path) -> None:
     members = ",".join(f"{node}={endpoint}" for node, endpoint in free_endpoints(3).items())
     args = ("serve", "--node-id", "1", "--cluster", members, "--data", str(tmp_path))

@@ -47,6 +47,7 @@ def check_addresses(addresses):
         assert {status.leader_endpoint, *[member.endpoint for member in status.members]} <= {"", *addresses.values()}
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("change", mostly_deep(["update", "add"]))
 def test_copies_of_all_members_form_a_cluster_of_their_own_and_can_change_its_members(site, run, change):
     take_images(site, 1, 2, 3)
@@ -120,6 +121,7 @@ def test_a_former_address_can_be_used_again_after_a_move(site, run, change):
     assert result.json["members"][str(node)] == former
 
 
+@pytest.mark.deep
 def test_stale_options_for_every_member_keep_working(site):
     stale = free_endpoints(3)
     for node in stale:
@@ -132,6 +134,7 @@ def test_stale_options_for_every_member_keep_working(site):
     until(lambda: [each.endpoint for each in site.query(1).members] == list(site.addresses.values()), "the probe")
 
 
+@pytest.mark.deep
 def test_a_copy_of_one_member_is_reported_and_the_advice_repairs_the_cluster(site):
     take_images(site, 3)
     copy = boot_copy(site, 3, site.addresses | {3: free_endpoints(1)[1]})

@@ -34,6 +34,7 @@ def refusal(config):
     return str(caught.value)
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("mishap", mostly_deep(["restored", "corrupt", "missing"]))
 def test_one_broken_member_is_replaced(run, mishap):
     endpoints = free_endpoints(3)

@@ -24,7 +24,7 @@ from ..support.nodes import running_node
 from ..support.platforms import require_linux
 from ..support.processes import has_process_exited
 from ..support.sockets import free_port
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until, run_process, wait_for_file
 
@@ -404,12 +404,14 @@ sys.stdin.read()
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "target", "code"),
-    mostly_slow(
-        [
-            ('"$@"; echo finished', "lessor", 128 + signal.SIGTERM),
-            ('trap "exit 0" TERM; exec 3<&0; "$@" <&3 & wait', "lessor", 0),
-            ('"$@"; echo finished', "script", 128 + signal.SIGKILL),
-        ]
+    mostly_deep(
+        mostly_slow(
+            [
+                ('"$@"; echo finished', "lessor", 128 + signal.SIGTERM),
+                ('trap "exit 0" TERM; exec 3<&0; "$@" <&3 & wait', "lessor", 0),
+                ('"$@"; echo finished', "script", 128 + signal.SIGKILL),
+            ]
+        )
     ),
 )
 def test_after_a_signal_the_lock_is_held_until_the_descendants_have_stopped(

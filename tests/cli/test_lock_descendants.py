@@ -144,7 +144,9 @@ def list_children(pid: int) -> set[int]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("target", mostly_slow(["lessor", "group"]))
-@pytest.mark.parametrize("number", mostly_slow([signal.SIGTERM, signal.SIGKILL]), ids=lambda number: number.name)
+@pytest.mark.parametrize(
+    "number", mostly_deep(mostly_slow([signal.SIGTERM, signal.SIGKILL])), ids=lambda number: number.name
+)
 def test_the_command_gets_one_sigterm_after_the_witness_was_killed(service: str, number: int, target: str) -> None:
     require_linux("adopting orphans")
     command = ("lock", "x", "--endpoints", service, "--ttl", "600", "--", sys.executable, "-c", STEP)

@@ -9,7 +9,7 @@ import pytest
 
 from lessor.platforms import initial_environment
 
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from .commands import run_process
 
 pytestmark = pytest.mark.shared_node
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.shared_node
 LOCALES = [{}, {"LANG": "C"}, {"LC_CTYPE": "C"}, {"LC_CTYPE": ""}, {"LC_CTYPE": "C.UTF-8"}, {"LANG": "xx_XX.missing"}]
 
 
-@pytest.mark.parametrize("locale", mostly_slow(LOCALES), ids=str)
+@pytest.mark.parametrize("locale", mostly_deep(mostly_slow(LOCALES)), ids=str)
 def test_the_command_gets_only_the_variables_of_the_lock(service: str, locale: dict[str, str]) -> None:
     given = {name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name in os.environ} | locale
     result = run_process("lock", "x", "--endpoints", service, "--", "env", env=given)

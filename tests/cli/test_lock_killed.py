@@ -16,7 +16,7 @@ from lessor.transport.local.directory import LocalDirectory
 
 from ..support.platforms import needs_linux
 from ..support.processes import has_process_exited, process_state
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until, run_process
 from .test_lock_descendants import STEP, Job, is_pending, list_children
@@ -114,7 +114,7 @@ def test_sigkill_ends_a_cleanup_that_has_ignored_sigterm(service: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("target", ["outer", "inner"])
+@pytest.mark.parametrize("target", mostly_deep(["outer", "inner"]))
 def test_sigkill_reaches_through_a_nested_lock(service: str, target: str) -> None:
     inner = ("sh", "-c", 'echo $$; exec "$@"', "sh", sys.executable, "-m", "lessor", *lock(service, "y"))
     with start(*lock(service), *inner, "sh", "-c", SCRIPT, count=5) as (process, pids):

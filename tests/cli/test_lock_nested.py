@@ -11,6 +11,7 @@ import lessor
 from lessor.cli import exit_codes
 from lessor.core.variables import OUTER_LOCKS, keep_outer_locks, list_enclosing_tokens
 
+from ..support.tiers import mostly_deep
 from .commands import Run, run_process
 
 pytestmark = pytest.mark.shared_node
@@ -113,7 +114,7 @@ def test_endless_nesting_does_not_fill_the_environment() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("inner_locks", [0, 2])
+@pytest.mark.parametrize("inner_locks", mostly_deep([0, 2]))
 def test_a_crontab_line_around_a_decorated_job_fails(service: str, inner_locks: int) -> None:
     program = f"""
 import lessor, lessor.client.sync.denials

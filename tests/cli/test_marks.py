@@ -252,7 +252,7 @@ def test_every_rejects_a_period_out_of_range(cli: Run, period: str) -> None:
     assert cli("lock", "report", "--every", period, "--", "true").code == exit_codes.USAGE
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_local_node_exits_despite_marks_and_their_time_passes_without_it(run: Run, tmp_path: Path) -> None:
     path = tmp_path / "locks"
     node = lessor_process("local", "serve", str(path), "--idle-timeout", "2")

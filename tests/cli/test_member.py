@@ -22,7 +22,7 @@ from lessor.transport.security.keys import make_key
 from ..support.elections import leading_ballot
 from ..support.keyed import Keyed
 from ..support.sockets import free_endpoints
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run
@@ -125,7 +125,7 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Member
     assert (again.code, again.json["epoch"]) == (exit_codes.OK, 1)
 
 
-@pytest.mark.parametrize("kind", ["add", "replace"])
+@pytest.mark.parametrize("kind", mostly_deep(["add", "replace"]))
 @pytest.mark.slow
 def test_the_command_waits_for_a_new_node_to_start(
     members: Members, monkeypatch: pytest.MonkeyPatch, kind: str

@@ -11,7 +11,7 @@ from lessor.client.ops.status import STRAGGLER_S, Failure, NodeStatus
 from lessor.testing import Cluster
 
 from ..core.diagnostics.test_diagnosis import NEXT_TERM, status
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 
 FOREVER = ("--request-timeout", "1h")
 """Longer than any test may run, so a command that waits it out fails the test."""
@@ -85,7 +85,7 @@ def test_a_diagnosis_still_waits_for_every_node(script):
     assert len(cluster.responses) == 3
 
 
-@pytest.mark.parametrize("fault", mostly_slow(["follower", "leader", "name"]))
+@pytest.mark.parametrize("fault", mostly_deep(mostly_slow(["follower", "leader", "name"])))
 def test_both_commands_name_a_member_that_is_down_and_do_without_it(run, tmp_path, monkeypatch, fault):
     monkeypatch.setattr(querying.query_majority, "__defaults__", (0.1,))
     monkeypatch.setattr("lessor.transport.resolver.resolve_host", lambda it: [] if "invalid" in it else [it])

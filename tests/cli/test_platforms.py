@@ -164,7 +164,7 @@ def run_on_macos(*arguments: str) -> None:
     subprocess.run([sys.executable, *arguments], env=environment, cwd=ROOT, check=True, timeout=280)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_test_cluster_restarts_a_node() -> None:
     program = """
 from lessor.testing import Cluster

@@ -8,7 +8,7 @@ from lessor.transport import sockets
 from lessor.transport.packets import decode_packet
 
 from ..support.nodes import running_node
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 
 PUBLIC, OTHER_PUBLIC = "ab" * 32, "cd" * 32
 REMOVALS = [
@@ -80,7 +80,7 @@ def test_a_register_may_be_absent_if_the_command_expects_that(remove):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("command", "name"), [REMOVALS[index][:2] for index in (0, 3, 5, 7)])
+@pytest.mark.parametrize(("command", "name"), mostly_deep([REMOVALS[index][:2] for index in (0, 3, 5, 7)]))
 def test_a_lost_response_is_not_a_failure(remove, monkeypatch, command, name):
     lost, send = [], sockets._send
 

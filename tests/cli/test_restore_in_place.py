@@ -15,6 +15,7 @@ from lessor.storage.directory import RESTORE_PREFIX, DataDirectory, Identity
 from lessor.testing.local_cluster import LocalCluster
 
 from ..support.nodes import running_node
+from ..support.tiers import mostly_deep
 from .commands import run_process
 
 ONE = ("--data", "data", "--longest-lease", "0")
@@ -81,7 +82,7 @@ def test_a_server_starts_from_the_backup_and_its_previous_files_are_kept(run, pi
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("garbage", [b"", b"garbage" * 1000], ids=["emptied", "overwritten"])
+@pytest.mark.parametrize("garbage", mostly_deep([b"", b"garbage" * 1000]), ids=["emptied", "overwritten"])
 def test_damaged_files_can_be_replaced(run, garbage):
     for path in Path("data").glob("*.db"):
         path.write_bytes(garbage)
@@ -188,7 +189,7 @@ def test_a_part_cannot_be_installed_again_once_its_node_has_run(run, refusal):  
     assert "would forget" in refusal(*install)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_cluster_is_restored_from_its_parts_but_not_node_by_node(run):
     with LocalCluster(3) as cluster:
         cluster.start()
@@ -205,7 +206,7 @@ def test_a_cluster_is_restored_from_its_parts_but_not_node_by_node(run):
             assert client.read_register("report").data == b"saved"
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_cluster_with_an_absent_founder_is_not_restored_node_by_node_either(run):
     with LocalCluster(3) as cluster:
         cluster.start(1, 2)

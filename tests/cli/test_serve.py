@@ -100,7 +100,7 @@ def expect_refusal(*arguments: str, options: tuple[str, ...] = (), **settings: A
     return result
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_node_refuses_to_run_with_assertions_disabled(arguments: list[str], tmp_path: Path) -> None:
     """The assertions are part of the node (docs/internals/architecture.md, "The roles of a node")."""
     result = expect_refusal(*arguments, options=("-O",))

@@ -128,7 +128,7 @@ def test_tokens_continue_after_a_crash_and_after_a_restart(
     assert tokens == [1, 2, 3]  # a jump could lock a production cluster out of its database
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_node_that_joins_agrees_on_the_tokens(endpoint, tmp_path, monkeypatch):  # P1, P5
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     TokenFloor.load(floor_path("dev-token")).record(500)

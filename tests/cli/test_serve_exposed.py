@@ -80,7 +80,7 @@ def _secret(monkeypatch):
     monkeypatch.setenv("LESSOR_SECRET", SECRET)
 
 
-@pytest.mark.parametrize("bind", ["*", "0.0.0.0"])
+@pytest.mark.parametrize("bind", mostly_deep(["*", "0.0.0.0"]))
 def test_without_a_secret_it_refuses_to_start_and_creates_no_cluster(node, bind):
     refusal = node.read_refusal(bind)
     assert "export LESSOR_SECRET=$(openssl rand -hex 32)" in refusal
@@ -100,7 +100,7 @@ def test_a_node_that_has_lost_its_secret_does_not_serve_its_data(node, lost, mon
     assert "LESSOR_SECRET" in node.read_refusal("*")
 
 
-@pytest.mark.parametrize("by_variable", [False, True])
+@pytest.mark.parametrize("by_variable", mostly_deep([False, True]))
 def test_the_override_lets_it_serve_anyone(node, by_variable, monkeypatch):
     if by_variable:
         monkeypatch.setenv("LESSOR_INSECURE", "true")
@@ -108,12 +108,15 @@ def test_the_override_lets_it_serve_anyone(node, by_variable, monkeypatch):
         assert lock_once(node.endpoint)
 
 
-@pytest.mark.parametrize(("value", "switches"), [("false", {}), ("", {}), ("ture", {}), ("true", {"insecure": False})])
+@pytest.mark.parametrize(
+    ("value", "switches"), mostly_deep([("false", {}), ("", {}), ("ture", {}), ("true", {"insecure": False})])
+)
 def test_nothing_else_counts_as_the_override(node, value, switches, monkeypatch):
     monkeypatch.setenv("LESSOR_INSECURE", value)
     assert "LESSOR_INSECURE" in node.read_refusal("*", **switches)
 
 
+@pytest.mark.deep
 @pytest.mark.usefixtures("_secret")
 def test_an_empty_node_waits_for_init_and_one_with_data_does_not(node):
     for _ in range(2):  # also after a restart

@@ -81,7 +81,7 @@ def test_leases_survive_a_crash_and_tokens_survive_a_lost_disk(tmp_path: Path) -
         assert client.acquire("x").token > last
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_with_join_an_empty_server_grants_nothing_until_init(endpoint: str, run: Run, tmp_path: Path) -> None:  # P3, P5
     def init() -> bool:
         result = run("init", "--json", "--endpoints", endpoint)

@@ -13,6 +13,7 @@ import lessor
 
 from ..support.children import default_signal_handling
 from ..support.processes import process_state
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 from .commands import finish, lessor_process
 
@@ -72,11 +73,13 @@ def test_ctrl_c_is_recognized_as_coming_from_the_terminal() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "is_waiting", "expected"),
-    [
-        ("echo ready; exec cat", False, -signal.SIGINT),
-        ("true", True, -signal.SIGINT),
-        ("trap 'exit 0' INT; echo ready; while :; do sleep 0.1; done", False, 0),
-    ],
+    mostly_deep(
+        [
+            ("echo ready; exec cat", False, -signal.SIGINT),
+            ("true", True, -signal.SIGINT),
+            ("trap 'exit 0' INT; echo ready; while :; do sleep 0.1; done", False, 0),
+        ]
+    ),
 )
 def test_lock_dies_of_the_ctrl_c_that_has_ended_its_work(
     service: str, client: lessor.Client, script: str, *, is_waiting: bool, expected: int

@@ -16,7 +16,7 @@ from lessor.platforms.clock import select_clocks
 
 from ..support.fake_service import Hop, World
 from ..support.machine import FakeClocks
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 
 DRIFT = limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 
@@ -97,7 +97,7 @@ class LeaseClock:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("block", mostly_slow(range(6)))
+@pytest.mark.parametrize("block", mostly_deep(mostly_slow(range(6)), keep=2))
 def test_no_lease_counts_as_held_after_the_lease_clock_reaches_its_end(block: int) -> None:
     for seed in range(20 * block, 20 * block + 20):
         check_random_clocks(seed)
@@ -164,7 +164,7 @@ def test_a_late_response_to_the_first_attempt_counts_from_the_first_attempt() ->
 # --- the same with the real protocol, messages and a service ---------------------------------------------------------
 
 
-@pytest.mark.parametrize("seed", mostly_slow(range(15)))
+@pytest.mark.parametrize("seed", mostly_deep(mostly_slow(range(15)), keep=3))
 def test_no_client_holds_longer_than_the_service_under_random_clocks_and_delays(seed: int) -> None:
     rng = random.Random(seed)
     world = World(rate=1 + rng.choice([DRIFT, DRIFT, -DRIFT, 0]), leader=0)

@@ -12,7 +12,7 @@ from lessor.core.errors import LessorError
 from lessor.core.paxos import entry_failure  # noqa: F401 - its error is listed whichever tests ran before
 
 from ..support.errors import example
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 
 
 def all_errors(kind: type[LessorError] = LessorError) -> Iterator[type[LessorError]]:
@@ -30,7 +30,7 @@ def public_errors() -> list[type[LessorError]]:
 
 
 @pytest.mark.parametrize(
-    "again", mostly_slow([lambda error: pickle.loads(pickle.dumps(error)), copy.copy, copy.deepcopy])
+    "again", mostly_deep(mostly_slow([lambda error: pickle.loads(pickle.dumps(error)), copy.copy, copy.deepcopy]))
 )
 @pytest.mark.parametrize("kind", mostly_slow(public_errors()), ids=lambda kind: kind.__name__)
 def test_errors_survive_pickling_and_copying(

@@ -95,7 +95,7 @@ def test_the_table_has_every_recipe() -> None:
 
 
 @pytest.mark.parametrize("area", mostly_deep(AREAS, keep=["requests"]))
-@pytest.mark.slow
+@pytest.mark.deep
 def test_recipes_keep_their_promises(area: str, tmp_path: Path) -> None:
     go_through_failures(AREAS[area], tmp_path)
 
@@ -122,7 +122,7 @@ def expect_broken_promises(recipes: list[Recipe], folder: Path) -> None:
             site.close()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_the_harness_notices_mistakes(tmp_path: Path) -> None:
     expect_broken_promises(MISTAKES, tmp_path)
 

@@ -62,6 +62,7 @@ def check_setups(folder: Path, count: int) -> None:
     assert {path.name for path in folder.glob("got-*")} == {f"got-{url}-gw{n}" for url in urls for n in range(2)}
 
 
+@pytest.mark.deep
 def test_one_worker_sets_up_in_each_run_while_the_other_waits(tmp_path: Path) -> None:
     with running_node() as node, lessor.connect(node.endpoints) as client:
         run = start_pytest(tmp_path, node.endpoints)
@@ -74,6 +75,7 @@ def test_one_worker_sets_up_in_each_run_while_the_other_waits(tmp_path: Path) ->
         check_setups(tmp_path, 2)
 
 
+@pytest.mark.deep
 def test_the_workers_need_no_service(tmp_path: Path) -> None:
     finish(start_pytest(tmp_path, ""), tmp_path)
     check_setups(tmp_path, 1)

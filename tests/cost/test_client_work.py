@@ -106,7 +106,7 @@ def choose_tier(row):
     is_usual = row.sharing == ("one object" if KINDS[row.kind].is_reusable else "one name")
     return [
         pytest.mark.slow
-        if is_usual and row.scene in ("complete", "stack") and row.is_default == KINDS[row.kind].needs_default
+        if is_usual and row.scene == "complete" and row.is_default == KINDS[row.kind].needs_default
         else pytest.mark.deep
     ]
 

@@ -24,7 +24,7 @@ kubectl() {
 """
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_each_volume_gets_the_part_of_its_node(tmp_path):
     with running_node() as node:
         assert main(["backup", str(tmp_path / "monday.lessor"), "--endpoints", node.endpoints]) == 0

@@ -45,7 +45,7 @@ def test_the_console_blocks_of_the_security_guide() -> None:
         assert code == 0
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.usefixtures("server")
 def test_a_key_that_is_issued_into_a_file_takes_a_lock(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)

@@ -17,7 +17,7 @@ from ..support.nodes import lock_once
 from .manual import example
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.skipif(not (shutil.which("bash") and shutil.which("openssl")), reason="needs bash and openssl")
 def test_a_rehearsal_leaves_the_original_alone(tmp_path, request):
     request.addfinalizer((ports := ReservedPorts(1)).close)

@@ -13,6 +13,7 @@ import pytest
 import uvicorn
 
 from ..support.sockets import HOST
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 from . import manual
 from .running import provide_names, runnable
@@ -40,7 +41,7 @@ def download(port: int) -> Iterator[HTTPResponse]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["def", "async def"])
-@pytest.mark.parametrize("ending", ["finish", "fail", "disconnect"])
+@pytest.mark.parametrize("ending", mostly_deep(["finish", "fail", "disconnect"]))
 def test_the_lock_is_held_until_the_stream_ends(
     ending: str, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

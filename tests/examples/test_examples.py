@@ -153,7 +153,7 @@ def test_a_waiting_process_stops_at_once_and_leaves_the_queue(start: Start, node
         assert len(client.describe("my-lock")) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_workers_share_tasks_and_take_over_from_one_that_stops(start: Start, node: Embedded) -> None:
     flags = ("--semaphore-prefix", "job-", "--tasks", 10, "--capacity", 4, "--ttl", TTL_S)
     workers = [start("workers", *flags) for _ in range(3)]

@@ -17,6 +17,7 @@ import pytest
 from ..support import waiting
 from ..support.children import read_program
 from ..support.sockets import HOST
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 from .recipe import SOON_S, Recipe
 from .sites import HEADERS, fastapi_guide, replace_once, wait_for_port
@@ -126,7 +127,7 @@ def shop(recipe: Callable[[str], Recipe]) -> Shop:
     return Shop(site)
 
 
-@pytest.mark.parametrize("middleware", ["none", "blocking"])
+@pytest.mark.parametrize("middleware", mostly_deep(["none", "blocking"]))
 def test_the_retry_waits_for_the_first_charge(shop: Shop, middleware: str) -> None:
     with shop.serve(middleware) as server:
         shop.hang_up_during_the_charge()
@@ -165,6 +166,7 @@ def test_a_failure_after_the_caller_has_gone_is_logged_and_can_be_retried(shop: 
             shop.check_paid(retry, charges=2)
 
 
+@pytest.mark.deep
 def test_a_server_that_stops_gracefully_finishes_the_charge(shop: Shop) -> None:
     with shop.serve() as server:
         shop.hang_up_during_the_charge()

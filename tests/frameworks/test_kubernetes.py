@@ -42,7 +42,7 @@ def test_jobs_take_turns_when_one_stops_and_when_one_is_killed(recipe: Callable[
     assert last.wait(SOON_S) == 0
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_the_retry_of_a_killed_cron_job_does_the_work(recipe: Callable[[str], Recipe]) -> None:
     """The retry finds the lease of the killed container, so an option that skips a run would skip its work."""
     (advice,) = (text for text in page_with("In a CronJob").prose.split("\n\n") if "In a CronJob" in text)

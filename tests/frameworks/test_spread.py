@@ -10,6 +10,7 @@ import pytest
 
 from ..support.children import read_program
 from ..support.processes import has_process_exited
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 from .recipe import SOON_S
 
@@ -60,6 +61,7 @@ def list_details(site, what):
     return [note.token for note in site.notes(what)]
 
 
+@pytest.mark.deep
 def test_a_worker_and_a_server_share_the_feeds_and_release_them_at_sigterm(recipe):
     pytest.importorskip("fastapi")
     site = recipe("worker.py")
@@ -84,6 +86,7 @@ def test_a_worker_and_a_server_share_the_feeds_and_release_them_at_sigterm(recip
     assert "Traceback" not in site.read_output(worker) + site.read_output(server)
 
 
+@pytest.mark.deep
 def test_the_next_owner_continues_at_the_checkpoint(site):
     site.write("entries", "1 2 3")
     first = start_replica(site, "checkpoints.import_entries")
@@ -120,7 +123,9 @@ def test_each_kind_of_work_gets_its_own_handler_and_replica(site):
     assert set(list_owners()) == {"send_mail:mail", "send_invoices:billing", "update_index:search"}
 
 
-@pytest.mark.parametrize(("ending", "status"), [("return", 0), ("SIGTERM", 143), ("SIGINT", -signal.SIGINT)])
+@pytest.mark.parametrize(
+    ("ending", "status"), mostly_deep([("return", 0), ("SIGTERM", 143), ("SIGINT", -signal.SIGINT)])
+)
 def test_a_spread_in_a_thread_uploads_and_stops_its_child_before_the_exit(site, ending, status):
     program = site.start_unlisted("python background.py")
     child = site.wait_for_start(1)

@@ -56,7 +56,7 @@ def test_a_child_runs_its_own_sitecustomize_and_does_not_import_lessor(tmp_path)
     assert run_python("-c", "import sys; print('lessor' in sys.modules)", env=environment) == "customized\nFalse\n"
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_the_option_stalls_fixtures_and_bodies_unless_the_test_opts_out():
     tests = PROGRAM.with_name("stalled.py")
     options = ["-p", "no:cacheprovider", "--noconftest", "--stall", "12"]

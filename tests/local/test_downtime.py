@@ -12,6 +12,7 @@ import lessor
 from lessor.platforms import boot_id
 from lessor.transport.local.downtime import format_note, measure_downtime_ns
 
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 
 
@@ -44,7 +45,7 @@ def test_a_boot_id_that_a_container_has_mounted_proves_no_reboot(tmp_path, monke
     assert boot_id.read_boot_id() == ""
 
 
-@pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.parametrize("is_killed", mostly_deep([False, True]))
 @pytest.mark.slow
 def test_a_lease_ages_without_a_node_but_not_twice(directory, endpoint, is_killed):
     def stop():

@@ -95,10 +95,12 @@ def test_a_holder_that_keeps_the_gil_keeps_its_lease_and_ends_well(spawn, client
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "program",
-    [
-        "lessor.once('job', keep=600, ttl=TTL)(hog)()",
-        "@lessor.aio.once('job', keep=600, ttl=TTL, shield=True)\nasync def work(): hog()\nasyncio.run(work())",
-    ],
+    mostly_deep(
+        [
+            "lessor.once('job', keep=600, ttl=TTL)(hog)()",
+            "@lessor.aio.once('job', keep=600, ttl=TTL, shield=True)\nasync def work(): hog()\nasyncio.run(work())",
+        ]
+    ),
     ids=["sync", "aio"],
 )
 def test_work_under_once_that_keeps_the_gil_sets_its_mark(spawn, client, program):
@@ -159,7 +161,7 @@ NOT_KEPT = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("case", NOT_KEPT)
+@pytest.mark.parametrize("case", mostly_deep(NOT_KEPT))
 def test_the_ttl_applies_to(spawn, client, case):
     spawn(NOT_KEPT[case])
     assert client.acquire("job", timeout=60)
@@ -167,7 +169,10 @@ def test_the_ttl_applies_to(spawn, client, case):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "child", ["os.system('true')", "subprocess.run('true')", "os.waitpid(os.fork() or sys.exit(client.close()), 0)"]
+    "child",
+    mostly_deep(
+        ["os.system('true')", "subprocess.run('true')", "os.waitpid(os.fork() or sys.exit(client.close()), 0)"]
+    ),
 )
 def test_a_child_does_not_end_the_proof(spawn, client, child):
     holder = spawn(f"{HOLD}); {child}; hog(); lease.check()")
@@ -175,7 +180,7 @@ def test_a_child_does_not_end_the_proof(spawn, client, child):
     assert wake(holder) == "ready"
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_lease_that_has_outlived_its_session_is_kept_again(spawn, client):
     holder = spawn("with client.lock('job', ttl=TTL) as lease: hog(); lease.renew(); hog()")
     for said in ("hogging", "ready"):
@@ -184,7 +189,7 @@ def test_a_lease_that_has_outlived_its_session_is_kept_again(spawn, client):
         assert wake(holder) == said
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_break_ends_a_kept_lease_and_its_holder_is_told(spawn, client):
     holder = spawn(
         "client = lessor.connect(sys.argv[1], session_timeout=1800)\n"  # only a session is told the cause
@@ -196,7 +201,7 @@ def test_a_break_ends_a_kept_lease_and_its_holder_is_told(spawn, client):
     assert wake(holder) == "BROKEN"
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_holder_is_promised_no_more_than_was_granted(spawn, client, directory):
     holder = spawn(f"{HOLD}); hog(); print(lease.expire_time_with_safety_gap(0).timestamp(), flush=True)")
     outlast_ttl(client)
@@ -208,7 +213,7 @@ def test_a_holder_is_promised_no_more_than_was_granted(spawn, client, directory)
         os.kill(pid, signal.SIGCONT)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("ttl", [TTL, None])
 def test_a_node_that_starts_asks_the_kernel_before_it_counts_the_downtime(spawn, directory, endpoint, ttl):
     spawn(f"lease = client.acquire('job', ttl={ttl}); client.acquire('other', ttl=TTL, auto_renew=False); hog()")
@@ -220,7 +225,7 @@ def test_a_node_that_starts_asks_the_kernel_before_it_counts_the_downtime(spawn,
         assert client.try_acquire("other")
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_loop_that_resumes_keeps_its_lease_even_if_its_first_task_keeps_the_gil(spawn, client):
     holder = spawn(
         "async def take(): return (c := lessor.aio.connect(sys.argv[1])), await c.acquire('job', ttl=TTL)\n"
@@ -245,7 +250,7 @@ def outwait_node(client, directory, looks="lease.held"):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("looks", ["lease.held", "not lease._record.has_lapsed"], ids=["seen", "unseen"])
+@pytest.mark.parametrize("looks", mostly_deep(["lease.held", "not lease._record.has_lapsed"]), ids=["seen", "unseen"])
 def test_a_node_that_wakes_too_late_does_not_revive_a_lease(spawn, client, directory, looks):
     work = "lease = await client.acquire('job', ttl=TTL); " + outwait_node(client, directory, looks)
     holder = spawn(in_asyncio("client.lock('other')", work))
@@ -254,7 +259,7 @@ def test_a_node_that_wakes_too_late_does_not_revive_a_lease(spawn, client, direc
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("api", ["sync", "aio"])
+@pytest.mark.parametrize("api", mostly_deep(["sync", "aio"]))
 def test_a_block_that_was_told_of_a_loss_keeps_others_out_until_it_ends(spawn, client, directory, api):
     block, work = "client.lock('job', ttl=TTL) as lease", outwait_node(client, directory)
     program = f"with {block}:\n    {work}" if api == "sync" else in_asyncio(block, work)

@@ -8,6 +8,7 @@ import pytest
 import lessor
 from lessor.client.runtime import local_node
 
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 
 
@@ -24,7 +25,7 @@ def wait_in_asyncio(endpoint):
     return asyncio.run(wait())
 
 
-@pytest.mark.parametrize("wait", [wait_blocking, wait_in_asyncio])
+@pytest.mark.parametrize("wait", mostly_deep([wait_blocking, wait_in_asyncio]))
 @pytest.mark.slow
 def test_the_waiter_logs_the_cause_and_the_fix_and_keeps_waiting(wait, directory, endpoint, monkeypatch, caplog):
     with ThreadPoolExecutor(1) as pool:

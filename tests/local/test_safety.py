@@ -26,6 +26,7 @@ from lessor.transport.security.keys import make_key, read_client_credentials, re
 
 from ..support.patience import python_path
 from ..support.project import MACOS
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 
 
@@ -46,7 +47,7 @@ def take(endpoint):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reserves a path with a socket")
-@pytest.mark.parametrize("is_replaced", [False, True])
+@pytest.mark.parametrize("is_replaced", mostly_deep([False, True]))
 @pytest.mark.slow
 def test_no_node_serves_a_deleted_directory_while_its_leases_may_be_held(directory, endpoint, tmp_path, is_replaced):
     with lessor.connect(endpoint) as holder:

@@ -17,6 +17,7 @@ from lessor.transport.local import host_claim
 from lessor.transport.local.directory import UnusableDirectory
 
 from ..support.platforms import needs_linux
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 
 pytestmark = needs_linux("the type of a file system")
@@ -120,7 +121,7 @@ def test_a_client_is_told_of_the_claim_and_how_to_clear_it(directory, endpoint):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("end", ["request", "SIGTERM", "another host"])
+@pytest.mark.parametrize("end", mostly_deep(["request", "SIGTERM", "another host"]))
 def test_a_node_keeps_its_claim_until_it_exits(directory, end):
     with subprocess.Popen([sys.executable, "-c", NODE_ON_NFS, "local", "serve", directory.path]) as node:
         try:

@@ -47,7 +47,7 @@ def test_parsing(tmp_path, monkeypatch):
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_twenty_processes_start_one_node_which_keeps_none_of_their_pipes(directory, endpoint):
     program = """
 import multiprocessing, os, lessor

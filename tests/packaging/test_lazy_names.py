@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+from ..support.tiers import mostly_deep
+
 pytestmark = pytest.mark.slow
 
 WITHOUT_EXTRAS = """
@@ -50,7 +52,7 @@ def run(program, mode):
     subprocess.run([sys.executable, "-X", f"lazy_imports={mode}", "-c", program], check=True)
 
 
-@pytest.mark.parametrize("mode", ["normal", "all"])
+@pytest.mark.parametrize("mode", mostly_deep(["normal", "all"]))
 def test_the_names_work_without_any_extra(mode):
     run(WITHOUT_EXTRAS + USE_NAMES, mode)
 

@@ -108,7 +108,7 @@ def measure_renewals_ms(phase, is_done):
     return max(waits_us) // MS
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_burst_of_claims_on_a_slow_processor_delays_a_renewal_by_a_few_turns():
     def scenario(world):
         phase, jobs = HealthyPhase(world), [JobClient(world) for _ in range(CLIENTS)]
@@ -121,7 +121,7 @@ def test_a_burst_of_claims_on_a_slow_processor_delays_a_renewal_by_a_few_turns()
     BurstWorld(scenario).run()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("action", ["release", pytest.param("renew", marks=pytest.mark.deep)])
 def test_a_burst_that_is_never_shed_delays_a_renewal_on_slow_disks_by_a_few_commits(action):
     def scenario(world):

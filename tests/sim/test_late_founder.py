@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from ..support.tiers import mostly_deep
 from .late_founder import AFTER_FAULTS
 from .swarm import MUTANT_DEFAULTS, run_seed
 
@@ -15,12 +16,14 @@ ABSENT = {"late_founder": AFTER_FAULTS, "nodes": 3, "clients": 1, "wide": 0}
 
 @pytest.mark.parametrize(
     ("state", "changes"),
-    [
-        ("a grant at the baseline while a founder is absent", {}),
-        ("the latest version after a late founder has started", {}),
-        ("a change of members while a founder is absent", {"members": 60, "hurried": 1}),
-        ("a directory lost while a founder is absent", {"careless": 100, "hurried": 1}),
-    ],
+    mostly_deep(
+        [
+            ("a grant at the baseline while a founder is absent", {}),
+            ("the latest version after a late founder has started", {}),
+            ("a change of members while a founder is absent", {"members": 60, "hurried": 1}),
+            ("a directory lost while a founder is absent", {"careless": 100, "hurried": 1}),
+        ]
+    ),
     ids=lambda value: value if isinstance(value, str) else "",
 )
 def test_every_guarantee_holds_with_a_late_founder(state: str, changes: dict[str, Any]) -> None:

@@ -13,6 +13,7 @@ pytestmark = pytest.mark.slow
 WORLDS_MAX = 200
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(
     ("state", "changes"),
     [

@@ -56,6 +56,7 @@ def mostly_deep(names):
     return [pytest.param(name, marks=pytest.mark.slow if name == "threads" else pytest.mark.deep) for name in names]
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("name", mostly_deep(ENTRY_POINTS))
 def test_a_low_soft_limit_is_raised(run, name):
     status, output = run(f"-Sn {TOO_LOW}", ENTRY_POINTS[name])

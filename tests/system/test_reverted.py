@@ -55,6 +55,7 @@ def succeed(capfd, *arguments):
     assert result.code == 0, result.err
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(
     ("size", "tokens_above", "first_tokens"),
     mostly_deep(

@@ -9,7 +9,7 @@ from lessor.core.errors import BadRequest
 from lessor.store import StoreConfig
 from lessor.testing import StoreContract, check_store
 
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 
 
 class TableStore:
@@ -131,30 +131,33 @@ def run(store, test: str) -> None:
 
 @pytest.mark.parametrize(
     ("store", "test", "message"),
-    mostly_slow(
-        [
-            (Unordered, "keys_are_read_in_bytewise_order", "bytewise order"),
-            (IncludesStop, "a_range_includes_its_start_and_excludes_its_stop", "start <= key < stop"),
-            (ExcludesStart, "a_range_includes_its_start_and_excludes_its_stop", "start <= key < stop"),
-            (ReadsOnePage, "a_large_batch_is_stored_completely", "at index 10000, got None"),
-            (ReturnsText, "a_commit_inserts_replaces_and_deletes", "must return bytes, got str"),
-            (TruncatesValues, "values_are_stored_unchanged", "largest"),
-            (DeletesEmptyValues, "values_are_stored_unchanged", "empty"),
-            (IgnoresDeletes, "a_commit_inserts_replaces_and_deletes", "delete those set to None"),
-            (NotAtomic, "a_failed_commit_raises_and_is_atomic", "must be atomic"),
-            (NotAtomic, "a_kill_halfway_through_a_batch_leaves_none_of_it", "must be atomic"),
-            (NotAtomicAfterCopying, "a_kill_at_any_moment_leaves_a_whole_batch", "must be atomic"),
-            (SwallowsErrors, "a_failed_commit_raises_and_is_atomic", "must raise"),
-            (BuffersUntilClosed, "a_commit_survives_a_kill_as_soon_as_it_returns", "kill -9 lost it"),
-            (BuffersUntilClosed, "a_kill_at_any_moment_leaves_a_whole_batch", "must be durable"),
-            (LagsByOneCommit, "a_commit_survives_a_kill_as_soon_as_it_returns", "kill -9 lost it"),
-            (InMemory, "commits_survive_reopening", "reopening"),
-            (
-                lambda config: 1 / 0,
-                "a_commit_survives_a_kill_as_soon_as_it_returns",
-                "(?s)child process: .*ZeroDivision",
-            ),
-        ]
+    mostly_deep(
+        mostly_slow(
+            [
+                (Unordered, "keys_are_read_in_bytewise_order", "bytewise order"),
+                (IncludesStop, "a_range_includes_its_start_and_excludes_its_stop", "start <= key < stop"),
+                (ExcludesStart, "a_range_includes_its_start_and_excludes_its_stop", "start <= key < stop"),
+                (ReadsOnePage, "a_large_batch_is_stored_completely", "at index 10000, got None"),
+                (ReturnsText, "a_commit_inserts_replaces_and_deletes", "must return bytes, got str"),
+                (TruncatesValues, "values_are_stored_unchanged", "largest"),
+                (DeletesEmptyValues, "values_are_stored_unchanged", "empty"),
+                (IgnoresDeletes, "a_commit_inserts_replaces_and_deletes", "delete those set to None"),
+                (NotAtomic, "a_failed_commit_raises_and_is_atomic", "must be atomic"),
+                (NotAtomic, "a_kill_halfway_through_a_batch_leaves_none_of_it", "must be atomic"),
+                (NotAtomicAfterCopying, "a_kill_at_any_moment_leaves_a_whole_batch", "must be atomic"),
+                (SwallowsErrors, "a_failed_commit_raises_and_is_atomic", "must raise"),
+                (BuffersUntilClosed, "a_commit_survives_a_kill_as_soon_as_it_returns", "kill -9 lost it"),
+                (BuffersUntilClosed, "a_kill_at_any_moment_leaves_a_whole_batch", "must be durable"),
+                (LagsByOneCommit, "a_commit_survives_a_kill_as_soon_as_it_returns", "kill -9 lost it"),
+                (InMemory, "commits_survive_reopening", "reopening"),
+                (
+                    lambda config: 1 / 0,
+                    "a_commit_survives_a_kill_as_soon_as_it_returns",
+                    "(?s)child process: .*ZeroDivision",
+                ),
+            ]
+        ),
+        keep=7,
     ),
 )
 def test_a_broken_store_is_caught(store, test: str, message: str) -> None:

@@ -25,7 +25,7 @@ from ..docs.manual import example, page_with
 from ..docs.output import to_pattern
 from ..support.nodes import running_node
 from ..support.project import ROOT
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 
 RESUMING = (ROOT / "examples/follow_events.py").read_text(encoding="utf-8")
@@ -93,7 +93,7 @@ def check_live(service: Service, output: Path, *command: str) -> None:
     assert [int(line.split()[0]) for line in lines] == list(range(last - len(lines) + 1, last + 1))
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_the_consumer_resumes_from_its_saved_revision(service: Service, tmp_path: Path) -> None:
     output, saved, client = tmp_path / "output", tmp_path / "revision", service.client
     command = (sys.executable, "-c", RESUMING, service.endpoint.replace("tcp", "lessor") + "/shop", str(saved))
@@ -144,7 +144,7 @@ def test_the_subscriber_for_node_js_can_serialize_a_64_bit_revision() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("secret", ["0123456789abcdef" * 4, "a/secret+with=a/slash" * 20])
-@pytest.mark.parametrize("program", ["resuming", "live", "complete", "JavaScript"])
+@pytest.mark.parametrize("program", mostly_deep(["resuming", "live", "complete", "JavaScript"]))
 def test_no_subscriber_prints_a_secret_that_was_put_in_place_of_a_key(
     node: lessor.Embedded, tmp_path: Path, program: str, secret: str
 ) -> None:

@@ -21,7 +21,7 @@ from lessor.transport.sockets import Context, bind_router, send
 
 from ..support.platforms import needs_linux
 from ..support.sockets import RawPeer, free_port, zmtp_frame
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 from .guards import PART, FakeCounters, GuardedPort
 
@@ -212,7 +212,7 @@ def test_a_connection_with_many_whole_messages_is_not_closed(port: GuardedPort, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("size", [1_000, 1_000_000])
+@pytest.mark.parametrize("size", mostly_deep([1_000, 1_000_000]))
 def test_a_connection_that_sends_while_the_reader_is_paused_is_not_closed(port: GuardedPort, size: int) -> None:
     """After a pause the guard checks before it reads, and must not count buffered data against the sender."""
     messages = [

@@ -941,7 +941,7 @@ def test_the_chosen_theme_is_remembered(page: Page, visit: Visit) -> None:
     assert page.evaluate(background) == chosen
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_marks_are_counted_listed_and_cleared(page: Page, visit: Visit, connect: Connect) -> None:
     client = connect("anna", "marked")
     client.once("event", keep="1h")(lambda: None)()

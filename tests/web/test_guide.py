@@ -61,7 +61,7 @@ class Terminals(ExitStack):
         return read_until(server, "listening at").splitlines(keepends=True)[-1]
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.skipif(not (shutil.which("curl") and shutil.which("openssl")), reason="needs curl and openssl")
 def test_the_exchange_is_that_of_a_real_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)

@@ -26,7 +26,7 @@ from lessor.web.clients import ClientPool
 
 from ..support.nodes import running_node
 from ..support.sockets import HOST
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 from .conftest import WebClient, run_app
 from .helpers import call_api, run_web_process
@@ -320,7 +320,7 @@ def test_abandoned_waits_on_two_instances_do_not_both_keep_their_grants(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("earlier", ["released", "withdrawn", "another name", "another namespace"])
+@pytest.mark.parametrize("earlier", mostly_deep(["released", "withdrawn", "another name", "another namespace"]))
 def test_a_wait_keeps_its_turn_if_no_earlier_wait_is_in_its_way(
     service: str, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, earlier: str
 ) -> None:

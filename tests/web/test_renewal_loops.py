@@ -16,6 +16,7 @@ import lessor
 from lessor.web.api.tokens import LeasesByToken
 
 from ..support.project import ROOT
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 from .conftest import WebClient
 
@@ -90,7 +91,7 @@ def start(request: pytest.FixtureRequest, web: WebClient, tmp_path: Path) -> Ite
         yield run
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_the_lease_is_renewed_despite_an_error_and_then_released(
     start: Start, client: lessor.Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -119,7 +120,7 @@ def test_every_request_carries_the_access_token(start, client, serve, service, t
         assert (process.communicate(timeout=60), process.returncode, client.leases()) == (("", ""), 0, [])
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_renewal_that_hangs_does_not_hold_up_the_next(
     start: Start, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -217,13 +218,15 @@ def test_work_that_fails_keeps_its_own_error(start: Start, client: lessor.Client
 
 @pytest.mark.parametrize(
     ("deadline_passes", "released", "code"),
-    [
-        ("during the work", False, 1),
-        ("during the work", None, 1),
-        ("during the work", True, 0),  # the deadline is only a lower bound
-        ("during the release", False, 0),
-        ("never", None, 0),
-    ],
+    mostly_deep(
+        [
+            ("during the work", False, 1),
+            ("during the work", None, 1),
+            ("during the work", True, 0),  # the deadline is only a lower bound
+            ("during the release", False, 0),
+            ("never", None, 0),
+        ]
+    ),
 )
 @pytest.mark.slow
 def test_the_deadline_and_the_release_decide_together(
@@ -291,7 +294,7 @@ def test_a_signal_just_as_the_job_starts_stops_it(start: Start, client: lessor.C
 
 
 @pytest.mark.skipif(not shutil.which("bash"), reason="needs bash")
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_signal_during_a_renewal_is_never_lost(tmp_path: Path) -> None:
     """Bash 5.2 drops a trap that is pending when it expands `$(...)`. The stubs keep the loop busy with renewals."""
     stubs = "curl() { :; }; sleep() { :; }; jq() { echo 600; }\n"

@@ -17,6 +17,7 @@ from lessor.core.wire import commands
 from lessor.web.api import idempotency, key_records
 from lessor.web.clients import ClientPool
 
+from ..support.tiers import mostly_deep
 from .conftest import WebClient, run_app
 from .helpers import call_api
 
@@ -94,7 +95,9 @@ def test_a_renewal_looks_up_only_a_lease_that_it_does_not_know(web: WebClient, s
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("paths", [[["x"]], [["x"], ["x", "child"]]], ids=["one name", "a name and its child"])
+@pytest.mark.parametrize(
+    "paths", mostly_deep([[["x"]], [["x"], ["x", "child"]]]), ids=["one name", "a name and its child"]
+)
 def test_only_the_first_keyed_waiter_reads_the_queue(web: WebClient, service: str, sent: list[Any], paths) -> None:
     def wait(number: int) -> None:
         body = {"path": paths[-1 if number else 0], "ttl": 600, "timeout": 0.01}

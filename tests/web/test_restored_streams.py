@@ -152,6 +152,7 @@ def test_a_watch_reports_a_new_cluster_whose_revisions_have_passed_its_own(tmp_p
             assert [watch.next(timeout=60).kind for _ in range(40)] == ["granted", "released"] * 20
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(
     "options", [pytest.param((), marks=pytest.mark.slow), pytest.param(("--join",), marks=pytest.mark.deep)]
 )

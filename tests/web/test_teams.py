@@ -23,7 +23,7 @@ from lessor.web.clients import ClientPool
 
 from ..cli.commands import DEAD_ENDPOINT, run_main
 from ..support.keyed import Keyed, keyed
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 from .conftest import WebClient, run_app
 from .helpers import LOCK_REQUEST, acquire_lock, call_api
@@ -161,7 +161,7 @@ def test_keys_in_the_namespace_expire(team: Team, monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.slow
 @pytest.mark.parametrize("granted_between", mostly_slow([True, False]))
-@pytest.mark.parametrize("instances", mostly_slow([1, 2]))
+@pytest.mark.parametrize("instances", mostly_deep(mostly_slow([1, 2])))
 def test_a_repeated_wait_keeps_its_place(
     team: Team, instances: int, monkeypatch: pytest.MonkeyPatch, *, granted_between: bool
 ) -> None:
@@ -284,7 +284,7 @@ def test_refusals_after_a_revocation_say_what_is_missing(team: Team, capfd: pyte
     assert f"may not see the whole namespace '{team.name}'" in result.err
 
 
-@pytest.mark.parametrize("is_shared", [True, False])
+@pytest.mark.parametrize("is_shared", mostly_deep([True, False]))
 @pytest.mark.slow
 def test_a_full_table_forgets_the_oldest_keys_of_ended_leases(
     team: Team, monkeypatch: pytest.MonkeyPatch, *, is_shared: bool
@@ -335,7 +335,7 @@ def test_a_server_keeps_the_key_of_a_lease_that_it_cannot_see(team: Team, monkey
 
 
 @pytest.mark.parametrize("granted_between", [True, False])
-@pytest.mark.parametrize("is_shared", [True, False])
+@pytest.mark.parametrize("is_shared", mostly_deep([True, False]))
 @pytest.mark.slow
 def test_a_wait_that_moves_to_another_instance_needs_no_polling(
     team: Team, monkeypatch: pytest.MonkeyPatch, *, is_shared: bool, granted_between: bool

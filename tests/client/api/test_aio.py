@@ -184,7 +184,7 @@ def test_a_release_by_token_reaches_the_holder_at_once(node: Embedded, run: Call
 # --- many tasks ------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_many_tasks_are_served_in_fifo_order(run: Callable[[Body], None]) -> None:  # P3, P5, P7
     async def body(client: Client) -> None:
         served: list[tuple[int, int]] = []

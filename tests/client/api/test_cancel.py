@@ -11,7 +11,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from ..loops import Client, until
 
 MOMENTS = ["while waiting", "when the result is ready"]
@@ -116,7 +116,10 @@ async def close_client(client: Client) -> None:
 
 @pytest.mark.parametrize("moment", mostly_slow(MOMENTS))
 @pytest.mark.parametrize(
-    "body", mostly_slow([with_lock, acquire_and_release, wait_in_queue, acquire_timeout, resume_ticket, close_client])
+    "body",
+    mostly_deep(
+        mostly_slow([with_lock, acquire_and_release, wait_in_queue, acquire_timeout, resume_ticket, close_client])
+    ),
 )
 def test_cancelling_at_any_await_leaves_nothing_behind(
     node: Embedded, body: Callable[[Client], Coroutine[Any, Any, None]], moment: str

@@ -22,7 +22,7 @@ from lessor.client.shared import client_ref, settings
 from lessor.client.shared.task_leases import EnclosingLeases
 
 from ...support.missed_notices import miss_notices
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from ...support.waiting import until
 
 
@@ -562,7 +562,7 @@ DIFFERENCES = {  # Lock, ReentrantLock, Semaphore
 
 @pytest.mark.slow
 @each(ONE_OF_EACH)
-@pytest.mark.parametrize("situation", DIFFERENCES)
+@pytest.mark.parametrize("situation", mostly_deep(DIFFERENCES, keep=3))
 @scenario
 async def test_released_differences(api, kind, situation):
     assert await situation(api, KINDS[kind](api)) == DIFFERENCES[situation][ONE_OF_EACH.index(kind)]

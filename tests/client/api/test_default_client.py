@@ -22,7 +22,7 @@ from lessor.recipes import SKIPPED, job_lease, singleton
 from lessor.testing.admin import end_session
 
 from ...support.given_warnings import count_remembered, forget_warnings
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from ...support.waiting import until
 
 UNUSED = "tcp://127.0.0.1:1"
@@ -304,7 +304,7 @@ print(*[asyncio.run(each("x")) if inspect.iscoroutinefunction(each) else each("x
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("configured", [True, False])
+@pytest.mark.parametrize("configured", mostly_deep([True, False]))
 def test_functions_sent_by_value_lock_in_the_senders_namespace(node, client, configured):
     """Dask and Ray use cloudpickle, and their workers never run the program's `configure`."""
     cloudpickle = pytest.importorskip("cloudpickle")

@@ -10,6 +10,7 @@ import pytest
 import lessor
 
 from ...support.project import ROOT
+from ...support.tiers import mostly_deep
 
 EDITOR = Path(__file__).parent / "programs" / "editor.py"
 
@@ -32,14 +33,16 @@ def query(tmp_path_factory):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("typed", "wanted"),
-    [
-        ("lessor", lessor.__all__),
-        ("lessor.aio", lessor.aio.__all__),
-        ("lessor.recipes", ["singleton"]),
-        ("lessor.Lease", ["token"]),
-        ("lessor.connect()", ["acquire", "election"]),
-        ("lessor.default_client()", ["acquire", "election"]),
-    ],
+    mostly_deep(
+        [
+            ("lessor", lessor.__all__),
+            ("lessor.aio", lessor.aio.__all__),
+            ("lessor.recipes", ["singleton"]),
+            ("lessor.Lease", ["token"]),
+            ("lessor.connect()", ["acquire", "election"]),
+            ("lessor.default_client()", ["acquire", "election"]),
+        ]
+    ),
 )
 def test_completion_offers_the_api(query, typed, wanted):
     _, offered = query(typed)
@@ -49,13 +52,15 @@ def test_completion_offers_the_api(query, typed, wanted):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "call",
-    [
-        'lock("x")',
-        'lock(("invoice", 42), timeout=10)',
-        'lock(lessor.units("x", 1, limit=4))',
-        'try_lock("x")',
-        'semaphore("x", 3)',
-    ],
+    mostly_deep(
+        [
+            'lock("x")',
+            'lock(("invoice", 42), timeout=10)',
+            'lock(lessor.units("x", 1, limit=4))',
+            'try_lock("x")',
+            'semaphore("x", 3)',
+        ]
+    ),
 )
 @pytest.mark.parametrize(("statement", "api"), [("with lessor", "sync"), ("async with lessor.aio", "aio")])
 def test_a_block_gets_a_lease(query, statement, api, call):

@@ -16,6 +16,7 @@ from lessor.client.sansio import held_leases
 
 from ...support.nodes import running_node
 from ...support.shortages import refuse_thread
+from ...support.tiers import mostly_deep
 from ...support.timeouts import Stopwatch, escalating_timeouts, outlives
 from ...support.waiting import until
 
@@ -196,7 +197,7 @@ threading.Event().wait(90)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("action", "number"), [("terminate", signal.SIGTERM), ("kill", signal.SIGKILL)])
+@pytest.mark.parametrize(("action", "number"), mostly_deep([("terminate", signal.SIGTERM), ("kill", signal.SIGKILL)]))
 def test_on_lost_ends_the_process_with_the_chosen_signal(node: Embedded, action: str, number: signal.Signals) -> None:
     done = subprocess.run([sys.executable, "-c", TERMINATED, node.endpoints, action], timeout=60, check=False)
     assert done.returncode == -number

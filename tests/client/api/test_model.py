@@ -516,7 +516,7 @@ def test_deadlocks_are_not_detected_by_default(run_body: Any) -> None:
 # --- taking over a session -------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_new_client_takes_over_the_leases_of_a_killed_process(run_body: Any, node: Embedded) -> None:
     async def body(connect: Connect) -> None:
         observer = connect()

@@ -11,7 +11,7 @@ import pytest
 import lessor
 
 from ...support.nodes import running_node
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 
 
 @pytest.fixture(autouse=True)
@@ -43,7 +43,7 @@ def test_try_lock_hides_no_error_of_its_block(client):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("timeout", [0, 0.05])
-@pytest.mark.parametrize("connected", [False, True])
+@pytest.mark.parametrize("connected", mostly_deep([False, True]))
 def test_try_lock_does_not_report_an_outage_as_taken(timeout, connected):
     with running_node() as stopped:
         lessor.configure(stopped.endpoints, request_timeout=0.2)
@@ -201,7 +201,7 @@ def test_the_patterns_in_asyncio(client):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("scoped", [False, True])
+@pytest.mark.parametrize("scoped", mostly_deep([False, True]))
 def test_a_lost_lock_is_given_up_without_waiting_out_an_outage(scoped, monkeypatch):
     monkeypatch.setattr("lessor.client.sync.connection.CLOSE_TIMEOUT_MS", 100)  # no node is left to respond
     node = lessor.embedded()

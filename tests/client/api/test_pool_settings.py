@@ -15,7 +15,7 @@ import lessor
 from lessor.client.shared import settings
 
 from ...support.nodes import running_node
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 
 PROGRAM = Path(__file__).parent / "programs" / "pool_settings.py"
 
@@ -45,7 +45,9 @@ def _no_settings(monkeypatch):
     monkeypatch.setattr(settings, "_configured", None)
 
 
-@pytest.mark.parametrize(("method", "scene"), mostly_slow([(method, scene) for method in METHODS for scene in SCENES]))
+@pytest.mark.parametrize(
+    ("method", "scene"), mostly_deep(mostly_slow([(method, scene) for method in METHODS for scene in SCENES]))
+)
 def test_a_worker_inherits_the_endpoints_with_their_key_and_the_namespace(secure_node, monkeypatch, method, scene):
     monkeypatch.setenv("LESSOR_NAMESPACE", "variable")
     command = [sys.executable, PROGRAM, method, scene, secure_node.endpoints, secure_node.key]
@@ -61,7 +63,7 @@ def look_around():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_configured", [False, True])
-@pytest.mark.parametrize("method", METHODS)
+@pytest.mark.parametrize("method", mostly_deep(METHODS))
 def test_a_worker_uses_the_fixtures_node_except_in_connect(lessor_node, node, method, is_configured):
     if is_configured:
         lessor.configure(node.endpoints, "shop")

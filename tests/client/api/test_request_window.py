@@ -50,7 +50,7 @@ def test_five_thousand_requests_are_served_in_order_within_the_window() -> None:
     assert tokens == sorted(tokens)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_renewals_overtake_queued_requests() -> None:  # P4
     world = World()
     client = world.client()

@@ -54,7 +54,7 @@ def hear(client, watch, name):
     return watch.next(SOON_S)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @needs_linux("/proc")
 @pytest.mark.parametrize("api", ["threads", "tasks"])
 def test_a_thousand_waiters_share_a_connection_and_wake_after_a_restart(tmp_path, api):

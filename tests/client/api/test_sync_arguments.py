@@ -23,7 +23,7 @@ from lessor.core import limits
 from lessor.core.wire.commands import Transact
 
 from ...support.nodes import running_node
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from ...support.waiting import until
 
 ENDPOINT = "tcp://127.0.0.1:7411"
@@ -209,7 +209,7 @@ async def scenario(endpoints: str, example: Callable[[Any], Any]) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("module", mostly_slow(EXAMPLES))
+@pytest.mark.parametrize("module", mostly_deep(mostly_slow(EXAMPLES), keep=2))
 def test_the_docstring_examples_run(module: str) -> None:
     with running_node() as node, lessor.connect(node.endpoints) as client:
 

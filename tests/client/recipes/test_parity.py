@@ -15,7 +15,7 @@ import lessor.recipes
 from lessor.recipes import aio as names
 
 from ...support.project import ROOT
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 
 SHARED = {"SKIPPED", "Skipped", "GroupNotEmpty", "Leader", "LeadershipChanged", "Member", "MemberExists", "NoSuchGroup"}
 """The same objects in both."""
@@ -70,7 +70,7 @@ async def scenario(endpoints: str, namespace: str, example: Callable[[Any], Any]
         await example(client)
 
 
-@pytest.mark.parametrize("module", mostly_slow(EXAMPLES))
+@pytest.mark.parametrize("module", mostly_deep(mostly_slow(EXAMPLES), keep=8))
 def test_the_docstring_examples_run(module: str, node, monkeypatch) -> None:
     monkeypatch.setattr("lessor.client.shared.settings._configured", None)
     monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})

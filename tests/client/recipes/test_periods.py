@@ -23,7 +23,7 @@ from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
 from lessor.recipes import SKIPPED, singleton
 
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 
 HOUR_MS = 3_600_000
 
@@ -188,16 +188,19 @@ def has_started(request, client, endpoints, monkeypatch):
 
 @pytest.mark.parametrize(
     ("early_ms", "age_s", "stall_ms", "waits"),
-    mostly_slow(
-        [
-            (300, 3599, 0, [0.3]),
-            (5000, 1801, 0, [5]),
-            (300, 3599, 400, [0]),
-            (5001, 3594, 0, []),
-            (300, 1800, 0, []),
-            (60_000, 3599, 59_000, []),
-            (300, 1801, 2000, []),
-        ]
+    mostly_deep(
+        mostly_slow(
+            [
+                (300, 3599, 0, [0.3]),
+                (5000, 1801, 0, [5]),
+                (300, 3599, 400, [0]),
+                (5001, 3594, 0, []),
+                (300, 1800, 0, []),
+                (60_000, 3599, 59_000, []),
+                (300, 1801, 2000, []),
+            ]
+        ),
+        keep=2,
     ),
 )
 def test_only_an_early_call_waits_for_the_next_period(

@@ -26,6 +26,7 @@ from lessor.testing import Cluster
 
 from ...cli.commands import finish, lessor_process, read_until, run_main
 from ...support.children import default_signal_handling
+from ...support.tiers import mostly_deep
 from ...support.waiting import until
 from .test_periods import HOUR_MS, aio_markers, client, endpoints, markers, wall  # noqa: F401 - fixtures
 
@@ -380,7 +381,7 @@ def start_job(entry, endpoints):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("entry", ["blocking", "asyncio", "command"])
+@pytest.mark.parametrize("entry", mostly_deep(["blocking", "asyncio", "command"]))
 def test_the_exit_waits_for_a_mark_that_an_outage_delays(entry):
     with Cluster(1) as cluster:
         process = start_job(entry, cluster.endpoints)

@@ -30,7 +30,7 @@ def list_imports(tmp_path):
     return play
 
 
-@pytest.mark.parametrize(("api", "mode"), SETUPS)
+@pytest.mark.parametrize(("api", "mode"), mostly_deep(SETUPS))
 def test_a_client_of_a_named_host(list_imports, namespace_url, api, mode):
     assert list_imports(namespace_url.replace("127.0.0.1", "localhost"), api, mode, *SCENES) == []
 
@@ -48,7 +48,7 @@ def test_a_client_whose_engine_fails(list_imports, namespace_url, api, mode):
     assert list_imports(namespace_url, api, mode, "failed_engine") == []
 
 
-@pytest.mark.parametrize(("api", "mode"), SETUPS)
+@pytest.mark.parametrize(("api", "mode"), mostly_deep(SETUPS))
 def test_a_client_of_a_local_directory(list_imports, tmp_path, api, mode):
     directory = LocalDirectory(tmp_path.resolve() / "locks")
     try:
@@ -57,6 +57,6 @@ def test_a_client_of_a_local_directory(list_imports, tmp_path, api, mode):
         directory.stop(retire=True)
 
 
-@pytest.mark.parametrize(("api", "mode"), SETUPS)
+@pytest.mark.parametrize(("api", "mode"), mostly_deep(SETUPS))
 def test_an_embedded_node_with_keys(list_imports, api, mode):
     assert list_imports("embedded", api, mode, "monitoring", *SCENES, "failed_node") == []

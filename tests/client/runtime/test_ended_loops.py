@@ -10,7 +10,7 @@ import pytest
 import lessor
 from lessor.client.shared import client_ref, settings
 
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from ...support.waiting import until
 
 LOCKS = {
@@ -43,7 +43,7 @@ async def use(lock):
 
 
 @pytest.mark.parametrize("kind", mostly_slow(LOCKS))
-@pytest.mark.parametrize("in_flight", mostly_slow([False, True]))
+@pytest.mark.parametrize("in_flight", mostly_deep(mostly_slow([False, True])))
 def test_the_end_of_a_loop_leaves_nothing_held(client, explicit, kind, in_flight):
     lock, tasks = LOCKS[kind](explicit), []
 

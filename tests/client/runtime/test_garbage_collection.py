@@ -18,7 +18,7 @@ import lessor.aio
 from lessor.actors.embedded import Embedded
 from lessor.core.effects import Role
 
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from ...support.waiting import until
 
 Job = Callable[[lessor.Client], Iterator[object]]
@@ -301,7 +301,7 @@ def test_a_lock_that_was_exited_or_is_held_on_purpose_is_not_reported(client, ca
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("short_interval")
-@pytest.mark.parametrize("kind", [*LOCKS, "cancel_on_loss", "exit stack"])
+@pytest.mark.parametrize("kind", mostly_deep([*LOCKS, "cancel_on_loss", "exit stack"], keep=2))
 def test_an_asyncio_lock_that_was_entered_and_dropped_is_reported(node, client, caplog, kind):
     async def body():
         async with lessor.aio.connect(node.endpoints, client.namespace) as own, asyncio.timeout(60):

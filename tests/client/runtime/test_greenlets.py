@@ -47,7 +47,7 @@ def test_the_hub_is_detected(library: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("when", ["before", pytest.param("after", marks=pytest.mark.deep)])
 @pytest.mark.parametrize("library", ["eventlet", pytest.param("gevent", marks=pytest.mark.deep)])
 def test_native_threads_create_no_hub(node: Embedded, tmp_path: Path, library: str, when: str) -> None:

@@ -16,7 +16,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 
 from ...support.children import WARNINGS_AS_ERRORS
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
 
 
@@ -50,7 +50,7 @@ def run(program: str, observer: lessor.Client, tmp_path: Path) -> str:
 # --- multiprocessing -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("method", mostly_slow(["fork", "spawn", "forkserver"]))
+@pytest.mark.parametrize("method", mostly_deep(mostly_slow(["fork", "spawn", "forkserver"])))
 def test_a_multiprocessing_job_releases_its_leases_at_its_end(
     observer: lessor.Client, tmp_path: Path, method: str
 ) -> None:
@@ -90,7 +90,7 @@ def test_a_forked_child_using_its_parents_client_releases_only_its_own_leases(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("has_thread", [False, True])
+@pytest.mark.parametrize("has_thread", mostly_deep([False, True]))
 def test_a_celery_child_releases_its_leases_last_unless_a_thread_still_works(
     observer: lessor.Client, tmp_path: Path, *, has_thread: bool
 ) -> None:
@@ -224,7 +224,7 @@ DAEMON_WORK = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("work", DAEMON_WORK)
+@pytest.mark.parametrize("work", mostly_deep(DAEMON_WORK))
 def test_a_celery_child_leaves_the_leases_of_a_live_daemon_thread(
     observer: lessor.Client, tmp_path: Path, work: str
 ) -> None:
@@ -234,7 +234,9 @@ def test_a_celery_child_leaves_the_leases_of_a_live_daemon_thread(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("lock", ['client.lock("x")', 'client.cached_lock("x", ttl=600, idle=600, tenure=600)'])
+@pytest.mark.parametrize(
+    "lock", mostly_deep(['client.lock("x")', 'client.cached_lock("x", ttl=600, idle=600, tenure=600)'])
+)
 def test_a_celery_child_ends_its_sessions_if_its_daemon_threads_hold_nothing(
     observer: lessor.Client, tmp_path: Path, lock: str
 ) -> None:
@@ -275,7 +277,7 @@ def test_threads_that_outlive_the_childs_function_keep_their_leases(observer: le
     assert observer.leases() == []
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_fork_hooks_neither_log_nor_run_the_programs_code(observer: lessor.Client, tmp_path: Path) -> None:
     """Such code can yield to other greenlets in the middle of a fork, or wait for a lock that nobody will release."""
     program = """
@@ -369,7 +371,7 @@ def test_exit_handlers_can_still_use_the_client(observer: lessor.Client, tmp_pat
     assert observer.leases() == []
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_busy_daemon_threads_end_silently_with_the_program(observer: lessor.Client, tmp_path: Path) -> None:
     program = """
         import os, threading, lessor

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from ...support.children import ALLOW_FORK, default_signal_handling
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
 
@@ -63,7 +63,7 @@ def test_sigterm_stops_every_spread_and_exits_with_143(node, main):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("main", ["spread()", "spread_async()"])
+@pytest.mark.parametrize("main", mostly_deep(["spread()", "spread_async()"]))
 def test_ctrl_c_stops_the_handlers_first(node, main):
     with running(node.endpoints, main) as process:
         process.send_signal(signal.SIGINT)
@@ -71,7 +71,7 @@ def test_ctrl_c_stops_the_handlers_first(node, main):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("target", ["spread", "spread_async"])
+@pytest.mark.parametrize("target", mostly_deep(["spread", "spread_async"]))
 def test_exiting_stops_a_spread_in_a_daemon_thread(node, target):
     with running(node.endpoints, f"in_thread({target}); started.wait()") as process:
         assert finish(process) == (0, ["stopped"])
@@ -145,7 +145,7 @@ spread(handler=lose)
         assert finish(process) == (143, [])
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, the dead replica's TTL applies")
 def test_on_a_local_directory_a_killed_replica_is_replaced_without_waiting_for_its_ttl(tmp_path):
     program = "lessor.configure(namespace='shared'); lessor.spread('feeds', 'a b'.split(), follow, settle=0, ttl=3600)"

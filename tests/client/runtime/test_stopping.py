@@ -14,7 +14,7 @@ import pytest
 import lessor
 
 from ...support.privileges import unprivileged_node
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from ...support.waiting import until
 
 ROOT = Path(__file__).parents[3]
@@ -60,16 +60,18 @@ def run(program, endpoint, action):
 
 @pytest.mark.parametrize(
     ("setup", "action", "status"),
-    mostly_slow(
-        [
-            (BLOCK_LOGGING, "terminate", -signal.SIGTERM),
-            (BLOCK_LOGGING + SUSPEND, "kill", -signal.SIGKILL),
-            ("log_with(lambda _: 1 / 0)", "kill", -signal.SIGKILL),
-            ("threading.stack_size(2**60)", "kill", -signal.SIGKILL),
-            (IGNORE, "terminate", 143),
-            (HANDLE, "terminate", 7),
-            (HANDLE, "kill", -signal.SIGKILL),
-        ]
+    mostly_deep(
+        mostly_slow(
+            [
+                (BLOCK_LOGGING, "terminate", -signal.SIGTERM),
+                (BLOCK_LOGGING + SUSPEND, "kill", -signal.SIGKILL),
+                ("log_with(lambda _: 1 / 0)", "kill", -signal.SIGKILL),
+                ("threading.stack_size(2**60)", "kill", -signal.SIGKILL),
+                (IGNORE, "terminate", 143),
+                (HANDLE, "terminate", 7),
+                (HANDLE, "kill", -signal.SIGKILL),
+            ]
+        )
     ),
 )
 def test_a_lost_holder_stops(endpoint, setup, action, status):

@@ -17,7 +17,7 @@ from lessor.client.sync import connection as sync_connection
 from lessor.testing import Cluster
 
 from ...support.children import ALLOW_FORK
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from ...support.waiting import until
 from ..marking_calls import list_marks
 
@@ -65,7 +65,7 @@ def wait_for_explanation(process, way):
     assert any(f"before exiting, to mark the work for '{way}' as done; Ctrl-C" in line for line in process.stderr)
 
 
-@pytest.mark.parametrize("way", mostly_slow(WAYS))
+@pytest.mark.parametrize("way", mostly_deep(mostly_slow(WAYS)))
 def test_a_process_waits_at_exit_for_its_mark(cluster, way):
     with finishing_in_an_outage(cluster, way) as process:
         wait_for_explanation(process, way)
@@ -76,7 +76,7 @@ def test_a_process_waits_at_exit_for_its_mark(cluster, way):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("way", ["script", "closed_client", "ended_loop", "closed_asyncio_client"])
+@pytest.mark.parametrize("way", mostly_deep(["script", "closed_client", "ended_loop", "closed_asyncio_client"]))
 def test_ctrl_c_ends_the_wait(cluster, way):
     with finishing_in_an_outage(cluster, way) as process:
         wait_for_explanation(process, way)
@@ -86,7 +86,7 @@ def test_ctrl_c_ends_the_wait(cluster, way):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("way", ["script", "ended_loop"])
+@pytest.mark.parametrize("way", mostly_deep(["script", "ended_loop"]))
 def test_the_end_of_the_lease_ends_the_wait(cluster, way):
     with finishing_in_an_outage(cluster, way, ttl=6) as process:
         errors = process.stderr.read()

@@ -9,7 +9,7 @@ import pytest
 
 from ...support.fake_service import World
 from ...support.releases import LAST_RELEASE, import_release
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 
 CURRENT = "current"
 PATHS = {
@@ -81,7 +81,7 @@ def package(request, tmp_path_factory):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("names", mostly_slow(PATHS))
+@pytest.mark.parametrize("names", mostly_deep(mostly_slow(PATHS)))
 def test_an_application_recovers_from_an_overload_and_keeps_its_order(package, names, monkeypatch):  # P7
     window = import_module(f"{package}.client.sansio.send_window")
     monkeypatch.setattr(window, "BURST_START", window.WINDOW)  # a smaller burst would not be refused
@@ -145,7 +145,7 @@ def test_slow_disks_delay_calls_but_refuse_none(package, names):
     assert max(app.waits_ms) < 2 * 600
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_long_backlog_starves_no_claim_and_costs_no_lease(package):
     app = Application(package, "paths")
     world, gateway = app.world, app.gateway

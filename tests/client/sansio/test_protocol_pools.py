@@ -12,6 +12,7 @@ from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Denied
 
 from ...support.fake_service import World
+from ...support.tiers import mostly_deep
 from ..fake_clients import finished
 from .faults import each_fault
 from .test_protocol_marks import ask, lose_notices
@@ -100,7 +101,7 @@ def test_no_timeout_is_too_short_to_find_the_last_free_name(size, wait_ms):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("end", ["granted", "timeout", "abandoned", "closed"])
+@pytest.mark.parametrize("end", mostly_deep(["granted", "timeout", "abandoned", "closed"]))
 def test_a_waiter_polls_a_pool_that_is_too_large_to_queue_gently(end):
     world, claim = World(), pool(limits.POOL_NAMES_MAX + 1)
     free, client = hold(world, claim.resources), world.client()

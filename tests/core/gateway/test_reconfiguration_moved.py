@@ -12,7 +12,7 @@ from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import PeerHello
 from lessor.core.wire.requests import ChangeKind, ChangeMember
 
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from .test_reconfiguration import Network, at
 
 CHANGES = [
@@ -66,7 +66,12 @@ def test_a_cluster_with_two_dead_members_can_be_repaired(options, address):
 @every_change
 @pytest.mark.parametrize(
     ("node", "address"),
-    mostly_slow([(1, at("dead")), (3, at("dead")), (3, at(4)), (3, None), (1, "tcp://0.0.0.0:1"), (3, "tcp://[::]:1")]),
+    mostly_deep(
+        mostly_slow(
+            [(1, at("dead")), (3, at("dead")), (3, at(4)), (3, None), (1, "tcp://0.0.0.0:1"), (3, "tcp://[::]:1")]
+        ),
+        keep=2,
+    ),
 )
 def test_a_change_is_refused_if_the_leaders_options_cannot_replace_an_address(change, node, address):
     network = start_moved(change, options={node: address})

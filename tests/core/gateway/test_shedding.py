@@ -17,7 +17,7 @@ from lessor.core.wire.requests import Busy, Rejected
 from lessor.core.wire.resources import Mode, Resource, overlaps
 
 from ...support.fake_service import World
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from ..support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
 
 SLOW_DOWN_MS = limits.SHED_RETRY_MS
@@ -146,7 +146,7 @@ def test_a_client_whose_claim_waits_for_a_backlog_keeps_its_session():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("lock_delay_ms", [0, 100])
+@pytest.mark.parametrize("lock_delay_ms", mostly_deep([0, 100]))
 def test_p13_short_leases_are_not_granted_faster_than_they_can_end(monkeypatch, lock_delay_ms):
     monkeypatch.setattr(limits, "ENTRY_WORK_MAX", 8)
     world = World()

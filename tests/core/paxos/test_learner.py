@@ -126,7 +126,7 @@ def test_votes_are_counted_only_within_the_window_ahead() -> None:
 # --- the watermark rule ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_watermark_applies_only_what_this_node_accepted_under_exactly_its_ballot() -> None:
     """P1 (decision 6), for every order of vote and watermarks. The highest watermark of the highest ballot wins."""
     watermarks = [Watermark(ballot, upto) for ballot in BALLOTS for upto in (0, 1)]

@@ -445,7 +445,7 @@ def test_a_snapshot_transfer_survives_the_loss_or_duplication_of_any_one_message
         assert learner.core.state.snapshot() == snapshot_after(learner.applied_upto)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_wrong_chunk_is_ignored_or_ends_the_transfer_and_the_next_transfer_succeeds() -> None:
     """P11: from another node, of an old slot, out of order, empty, or too large; none of these is installed."""
     good, total, maximum = snapshot_after(4), len(snapshot_after(4)), limits.SNAPSHOT_BYTES_MAX

@@ -38,6 +38,7 @@ def test_no_command_raises_in_a_long_run(version: int, *, has_keys: bool) -> Non
     run_commands(derive_seed("long runs of every command"), version, has_keys=has_keys, steps=2_000)
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("runs", [pytest.param(2, marks=pytest.mark.slow), pytest.param(12, marks=pytest.mark.deep)])
 def test_marks_keep_their_promises(runs: int) -> None:
     missing = {("cancelled", causes.MARKED), ("cancelled", causes.ALREADY_MARKED), ("extended", "")}
@@ -49,6 +50,7 @@ def test_marks_keep_their_promises(runs: int) -> None:
     assert not missing, "teach `mark_operations` to cause these events"
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("runs", [pytest.param(1, marks=pytest.mark.slow), pytest.param(6, marks=pytest.mark.deep)])
 def test_combined_limits_keep_their_promises(runs: int) -> None:
     missing = {("cancelled", causes.MARKED), ("adjusted", causes.ADJUSTED), ("unmarked", causes.RELEASED)}
@@ -64,6 +66,7 @@ def test_no_waiter_for_permits_is_overtaken_or_left_behind(runs: int) -> None:
         run_queues(derive_seed(f"{runs} runs with busy queues") + run)
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("runs", [pytest.param(3, marks=pytest.mark.slow), pytest.param(40, marks=pytest.mark.deep)])
 def test_no_kind_of_waiter_is_overtaken_or_left_behind(runs: int) -> None:
     for run in range(runs):

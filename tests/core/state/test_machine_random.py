@@ -34,6 +34,7 @@ from ...support.model.history_checks import (
 )
 from ...support.model.history_generator import HistoryGenerator
 from ...support.model.lease_model_marks import MarkHistoryGenerator
+from ...support.tiers import mostly_deep
 
 HISTORIES = int(os.environ.get("LESSOR_HISTORIES", "300"))
 ONLY = os.environ.get("LESSOR_SEED")
@@ -109,7 +110,7 @@ def test_random_histories_match_the_model(run: Run, version: int) -> None:  # P1
 @pytest.mark.slow
 @pytest.mark.timeout(900)  # minutes of work on a busy machine
 @pytest.mark.parametrize("histories", [3, pytest.param(HISTORIES // 5, marks=pytest.mark.deep)])
-@pytest.mark.parametrize("cls", [HistoryGenerator, MarkHistoryGenerator])
+@pytest.mark.parametrize("cls", mostly_deep([HistoryGenerator, MarkHistoryGenerator]))
 def test_restored_nodes_agree_on_postponed_work(
     cls: type[HistoryGenerator], monkeypatch: pytest.MonkeyPatch, histories: int
 ) -> None:  # P1, P3

@@ -4,6 +4,7 @@ import pytest
 
 from lessor.core.wire import versions
 
+from ...support.tiers import mostly_deep
 from .test_versions import RECORDED_VERSIONS, RECORDER, read_logs
 
 pytestmark = pytest.mark.slow
@@ -16,7 +17,7 @@ GATES = (
 """The rules that the recorded logs reach. The others have unit tests, such as `test_earlier_rules.py`."""
 
 
-@pytest.mark.parametrize("gate", GATES)
+@pytest.mark.parametrize("gate", mostly_deep(GATES, keep=2))
 def test_a_rule_that_is_applied_to_older_entries_changes_a_recorded_log(
     gate: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -87,7 +87,7 @@ def test_a_follower_applies_the_recorded_logs_without_any_tunable_limit(monkeypa
         assert StateMachine.restore(state.snapshot()).snapshot() == snapshot
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_the_recorder_logs_every_command_that_changes_the_state() -> None:
     entries = [decode(entry) for log, _, _ in RECORDER["record"]() for entry in log]
     logged = {type(decode(command).operation) for entry in entries for command in getattr(entry, "commands", ())}

@@ -154,7 +154,7 @@ def test_an_endpoint_must_fit_in_a_log_entry() -> None:
         endpoints.parse(f"tcp://{host}:11")
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_the_rule_for_printable_text_does_not_depend_on_the_python_version() -> None:
     """Every accepted character is printable in this Python, and every refused one is not.
 

@@ -174,7 +174,7 @@ def test_a_list_that_changes_all_the_time_needs_no_attention_even_at_full_capaci
     assert "moving" in states <= {"ok", "moving"}
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @seeds
 def test_a_rolling_deploy_and_a_failover_need_no_attention(fleet, seed):
     rng, reader, states = Random(seed), make_reader(fleet), set()

@@ -287,7 +287,7 @@ def test_a_cleanup_that_fails_is_logged_and_keeps_neither_the_shard_nor_other_se
     assert [record.exc_info[0] for record in caplog.records if "database" in record.message] == [SystemExit]
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("mode", ["threads", "gevent"])
 def test_django_connections_are_closed_by_the_threads_that_own_them(node, client, tmp_path, mode):
     pytest.importorskip("django"), pytest.importorskip("gevent")

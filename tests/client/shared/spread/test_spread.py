@@ -224,7 +224,7 @@ def test_the_end_of_a_loop_cancels_a_handler_only_once(node, client):
     assert client.read_register(("feeds", "shards", "a")).data == b"saved"
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.slow
 def test_a_failing_handler_is_published_until_it_recovers(start, client, api, monkeypatch, caplog):
     for name in ("shards.RETRY_MS_MAX", "shards.SWEEP_MS", "failing.REPORT_MS"):

@@ -10,6 +10,7 @@ import pytest
 
 from ....docs.manual import page_with
 from ....support import postgres
+from ....support.tiers import mostly_deep
 
 pytestmark = pytest.mark.slow
 
@@ -43,7 +44,7 @@ def test_sleeping_flask_handlers_keep_no_connection(client, tmp_path, is_advised
     ("framework", "without"),
     [("Django", "with contextlib.nullcontext():"), ("Django in asyncio", "close_old_connections()")],
 )
-@pytest.mark.parametrize(("is_advised", "outcome"), [(True, "recovered"), (False, "broken")])
+@pytest.mark.parametrize(("is_advised", "outcome"), mostly_deep([(True, "recovered"), (False, "broken")]))
 def test_django_handlers_replace_a_broken_connection(
     node, client, postgres_host, framework, without, is_advised, outcome
 ):

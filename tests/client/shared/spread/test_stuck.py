@@ -14,7 +14,7 @@ from lessor.client.sansio.spread.formats import Paths
 from lessor.client.shared.spread import shard_list
 from lessor.client.sync.work_reader import WorkReader
 
-from ....support.tiers import mostly_slow
+from ....support.tiers import mostly_deep, mostly_slow
 from ....support.waiting import until
 
 APIS = {"blocking": lessor, "asyncio": lessor.aio}
@@ -79,7 +79,8 @@ def wait_for(client, state, condition=lambda _: True):
 
 
 @pytest.mark.parametrize(
-    ("fault", "api"), mostly_slow([(fault, api) for fault in ("hang", "timeouts", "swallowed") for api in APIS])
+    ("fault", "api"),
+    mostly_deep(mostly_slow([(fault, api) for fault in ("hang", "timeouts", "swallowed") for api in APIS])),
 )
 def test_a_stuck_handler_is_reported_and_then_clears(client, replica, monkeypatch, caplog, api, fault):
     monkeypatch.setattr(failing, "RECOVERY_MS", 0)  # as if each run had waited out a long timeout
@@ -104,7 +105,8 @@ def test_a_stuck_handler_is_reported_and_then_clears(client, replica, monkeypatc
 
 
 @pytest.mark.parametrize(
-    ("error", "api"), mostly_slow([(error, api) for error in ("OSError", "BadRequest", "no return") for api in APIS])
+    ("error", "api"),
+    mostly_deep(mostly_slow([(error, api) for error in ("OSError", "BadRequest", "no return") for api in APIS])),
 )
 def test_a_failing_list_is_reported_and_then_clears(client, replica, monkeypatch, api, error):
     is_broken, is_cured = threading.Event(), threading.Event()

@@ -41,7 +41,7 @@ from ....support import backlogs
 from ....support.backlogs import BUDGET, BURSTS, COUNT, drain, has_backlog, hold_many
 from ....support.leases import NAMESPACE, StateDriver, check_consistent
 from ....support.model.history_checks import run_with_restored_nodes
-from ....support.tiers import mostly_slow
+from ....support.tiers import mostly_deep, mostly_slow
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def leases(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("burst", mostly_slow(BURSTS))
+@pytest.mark.parametrize("burst", mostly_deep(mostly_slow(BURSTS)))
 def test_a_burst_is_spread_over_entries_with_the_same_result(leases, burst):
     older = StateDriver(version=versions.BOUNDED_WORK - 1)
     burst(older)

@@ -18,7 +18,7 @@ from lessor.core.wire.resources import Mode, Resource
 
 from ....support.model.history_generator import HistoryGenerator
 from ....support.model.lease_model_marks import MarkHistoryGenerator
-from ....support.tiers import mostly_slow
+from ....support.tiers import mostly_deep, mostly_slow
 from ...support.access import is_refused
 from ...support.timelines import Service
 
@@ -42,7 +42,7 @@ def can_see_x(namespace: str, path: tuple[str, ...]) -> bool:
     return path[:1] == ("x",)
 
 
-@pytest.mark.parametrize("seed", mostly_slow(range(3)))
+@pytest.mark.parametrize("seed", mostly_deep(mostly_slow(range(3))))
 @pytest.mark.parametrize("cls", [HistoryGenerator, MarkHistoryGenerator])
 def test_small_pages_add_up_to_one_large_description(cls: Any, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     state, paged = StateMachine(), 0

@@ -30,7 +30,7 @@ from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import NotHeld
 
 from ....support.model.history_generator import HistoryGenerator
-from ....support.tiers import mostly_slow
+from ....support.tiers import mostly_deep, mostly_slow
 from ...support.access import is_refused
 from ...support.timelines import Service
 
@@ -52,7 +52,7 @@ def blockers(service: Service, status: Any, key_name: str = "") -> list[tuple[in
 # --- searches --------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("descending", mostly_slow([False, True]))
+@pytest.mark.parametrize("descending", mostly_deep(mostly_slow([False, True])))
 @pytest.mark.parametrize("kind", mostly_slow(SORT_ORDERS))
 def test_small_slices_and_pages_add_up_to_the_full_listing(
     kind: str, monkeypatch: pytest.MonkeyPatch, *, descending: bool

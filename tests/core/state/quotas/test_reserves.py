@@ -15,7 +15,7 @@ from lessor.core.wire.results import HELD, SessionOpened
 
 from ....support.leases import check_consistent
 from ....support.marks import mark, once, permit
-from ....support.tiers import mostly_slow
+from ....support.tiers import mostly_deep, mostly_slow
 from ...support.quotas import Marked, claim, exceeded_quota
 
 COUNT, BYTES = 50, 20_000
@@ -59,7 +59,7 @@ class Limited(Marked):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("use", mostly_slow(USES))
+@pytest.mark.parametrize("use", mostly_deep(mostly_slow(USES), keep=2))
 @pytest.mark.parametrize("limit", COUNT_LIMITS + BYTE_LIMITS)
 def test_each_use_alone_stops_where_it_did_without_reserves(limit, use, monkeypatch):
     assert Limited(limit, monkeypatch).fill(use) == Limited(limit, monkeypatch, versions.MARKS).fill(use) >= COUNT

@@ -16,7 +16,7 @@ from lessor.core.wire.results import ClaimPhase, ClaimStatus, DeadlockDetected
 
 from ....support.leases import StateDriver, check_consistent
 from ....support.seeds import derive_seed
-from ....support.tiers import mostly_slow
+from ....support.tiers import mostly_deep, mostly_slow
 
 
 class Tasks:
@@ -272,7 +272,7 @@ def run_random_tasks(seed):
     return responses
 
 
-@pytest.mark.parametrize("run", mostly_slow(range(12)))
+@pytest.mark.parametrize("run", mostly_deep(mostly_slow(range(12)), keep=2))
 def test_the_shortcuts_never_change_the_result_of_the_full_search(run, monkeypatch):  # P1
     seed = derive_seed("shortcuts for deadlocks") + run
     if run % 3 == 2:  # so that they often give up

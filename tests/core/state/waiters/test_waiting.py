@@ -21,7 +21,7 @@ from lessor.core.wire.validation import check_operation
 
 from ....support.leases import StateDriver, check_consistent
 from ....support.marks import mark, once, permit
-from ....support.tiers import mostly_slow
+from ....support.tiers import mostly_deep, mostly_slow
 from ...support.quotas import Marked, exceeded_quota
 
 GRACE_MS, HOUR_MS = 500, 3_600_000
@@ -376,7 +376,9 @@ def count_calls(function):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("burst", ["other readers leave", "last readers leave", "waiters leave", "parents leave"])
+@pytest.mark.parametrize(
+    "burst", mostly_deep(["other readers leave", "last readers leave", "waiters leave", "parents leave"])
+)
 def test_a_batch_searches_a_large_pool_only_a_few_times(service, burst):  # P10
     readers = [service.run(lock(name, READ)) for name in GPUS]
     others = [service.run(lock(name, READ)) for name in GPUS[-50:]]
