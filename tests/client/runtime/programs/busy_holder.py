@@ -46,10 +46,10 @@ def make_long_calls():
 
     def send_slowly(pump, packets):
         for _ in range(8 * len(packets)):
-            time.sleep(0.0002)
+            libc.usleep(200)  # this gives it up
         return send(pump, packets)
 
-    send, Pump.send = Pump.send, send_slowly
+    send, Pump.send, libc = Pump.send, send_slowly, ctypes.CDLL(None)
     for _ in range(12):
         ctypes.PyDLL(None).usleep(int(1e6 * ttl / 8))  # this keeps the GIL
 
