@@ -101,7 +101,7 @@ def test_a_reader_of_the_feed_needs_a_key(single: Keyed) -> None:
         alice.close()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_known_node_cannot_impersonate_another(tmp_path: Path) -> None:
     with keyed(tmp_path, 3) as cluster, context_with(cluster.key("node-2")) as context:
         cluster.take()

@@ -149,7 +149,7 @@ def test_a_second_node_on_the_same_directory_is_refused_and_the_first_continues(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("role", mostly_slow(list(Role)[: limits.PORTS_PER_NODE]))
+@pytest.mark.parametrize("role", mostly_deep(mostly_slow(list(Role)[: limits.PORTS_PER_NODE]), keep=2))
 def test_a_port_in_use_is_reported_and_nothing_stays_open(nodes: ClusterFactory, role: Role) -> None:
     cluster = nodes(1)
     port = node_ports(cluster.endpoints[1])[role]
@@ -294,7 +294,7 @@ def test_an_error_while_other_roles_start_is_the_one_reported(tmp_path: Path, mo
 # --- three nodes -----------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_three_nodes_can_lose_any_one_of_them_without_losing_a_lease(nodes: ClusterFactory) -> None:
     cluster = nodes(3)
     cluster.start()

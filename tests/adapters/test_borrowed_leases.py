@@ -305,7 +305,7 @@ def test_the_lease_outlasts_commits_rollbacks_and_pruning(site, job, observer, l
 
 
 @on(("sqlite", None, "django session+aiosqlite"), ("postgresql", None, "django session+psycopg"))
-@pytest.mark.parametrize("end", mostly_slow(["unnoticed", "lost", "released", "shared"]))
+@pytest.mark.parametrize("end", mostly_deep(mostly_slow(["unnoticed", "lost", "released", "shared"]), keep=2))
 def test_a_commit_fails_without_the_lease(site, job, observer, lease, end):
     job.lock(lease)
     job.write(job.read() + 1)

@@ -12,7 +12,7 @@ import lessor
 from lessor.fencing import GuardBusy, NoTransaction, StaleSnapshot, StaleToken
 
 from ..support import databases
-from ..support.tiers import database_tier, mostly_slow
+from ..support.tiers import database_tier, mostly_deep, mostly_slow
 from ..support.waiting import until
 from .stacks import Django, SqlAlchemy, is_installed, make_engine, open_stack
 
@@ -192,7 +192,7 @@ def test_ordinary_transactions_cause_no_warning(transaction, database, caplog):
 
 @pytest.mark.parametrize("driver", mostly_slow(["pysqlite", "aiosqlite"]))
 @pytest.mark.parametrize("use_orm", mostly_slow([True, False]), ids=["session", "connection"])
-@pytest.mark.parametrize("mode", mostly_slow(["IMMEDIATE", "EXCLUSIVE"]))
+@pytest.mark.parametrize("mode", mostly_deep(mostly_slow(["IMMEDIATE", "EXCLUSIVE"])))
 def test_a_begin_handler_that_finds_sqlite_locked(request, observer, monkeypatch, driver, use_orm, mode):
     database = databases.create("sqlite", request)
     engine = make_engine(database, driver)

@@ -122,6 +122,7 @@ def test_a_long_wait_is_logged_with_its_likely_cause(database, lease, caplog, mo
     assert "('dataset', '7')" in caplog.text
 
 
+@pytest.mark.deep
 @ON_POSTGRESQL
 def test_a_wait_does_not_keep_an_abandoned_session_alive(database, lease):
     engine = create_engine(connect(database).url)  # its pool rolls back a connection that is collected

@@ -119,7 +119,7 @@ def test_it_is_right_where_the_databases_own_locks_are(database, stack, setup):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("setup", ["binds", "get_bind"])
+@pytest.mark.parametrize("setup", mostly_deep(["binds", "get_bind"]))
 def test_it_is_right_where_the_model_has_another_engine(database, stack, setup):
     sessions = make_sessions(setup, database, stack)
 
@@ -159,7 +159,7 @@ def test_a_waiter_does_not_run_a_handler_that_takes_sqlites_write_lock(request, 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("pooled", [False, True])
-@pytest.mark.parametrize("driver", ["psycopg", "psycopg2", "psycopg_async", "asyncpg"])
+@pytest.mark.parametrize("driver", mostly_deep(["psycopg", "psycopg2", "psycopg_async", "asyncpg"], keep=2))
 def test_only_a_pooler_makes_a_waiter_begin_and_it_takes_no_snapshot(database, stack, monkeypatch, driver, pooled):
     Base.metadata.create_all(make_engine(database, "psycopg"))
     engine = make_engine(behind_pooler(database, stack) if pooled else database, driver, "REPEATABLE READ")

@@ -37,7 +37,7 @@ def terminal() -> Iterator[int]:
         os.close(end)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_backup_is_piped_into_a_restore(service: str, tmp_path: Path) -> None:
     backup = lessor_process("backup", "--json", "-", "--endpoints", service, cwd=tmp_path)
     restored = run_process("restore", "-", *RESTORE_ARGS, "--into", "new", "--json", stdin=backup.stdout, cwd=tmp_path)

@@ -43,7 +43,7 @@ sys.exit(main())
 """
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize(
     ("nodes", "options"),
     mostly_deep([(1, ()), (1, ("--join",)), (3, ("--join",))]),

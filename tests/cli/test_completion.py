@@ -13,6 +13,7 @@ from lessor.cli import exit_codes
 from lessor.cli.commands.completion.command import SCRIPTS
 from lessor.cli.parser import Parser
 
+from ..support.tiers import mostly_deep
 from .commands import Run
 from .parsers import commands
 
@@ -61,7 +62,7 @@ def require_shell(shell: str) -> str:
     return shutil.which(shell) or pytest.skip(f"{shell} is not installed")
 
 
-@pytest.mark.parametrize("shell", SHELLS)
+@pytest.mark.parametrize("shell", mostly_deep(SHELLS))
 @pytest.mark.slow
 def test_tab_completes_what_is_typed(shell: str, folder: Path, run: Run) -> None:
     program, (options, prepare) = require_shell(shell), SHELLS[shell]

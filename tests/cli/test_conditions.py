@@ -32,6 +32,7 @@ from lessor.storage.journal import Journal
 from lessor.storage.lease_tables import LeaseTables
 
 from ..support.sockets import free_endpoints
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 from .commands import Run, finish, lessor_process, read_until
 
@@ -141,7 +142,7 @@ def test_lock_gives_no_recovery_advice_while_it_is_still_trying(deployment: Depl
 
 
 @pytest.mark.usefixtures("long_outage")
-@pytest.mark.parametrize("command", ["ls", "backup"])
+@pytest.mark.parametrize("command", mostly_deep(["ls", "backup"]))
 @pytest.mark.slow
 def test_a_failed_command_gives_recovery_advice_once(deployment: Deployment, tmp_path: Path, command: str) -> None:
     deployment.start(1)
@@ -248,7 +249,7 @@ def test_a_second_cluster_at_the_address_of_a_member(deployment: Deployment, mon
         first.stop()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_names_that_are_closed_after_a_restore(deployment: Deployment) -> None:
     deployment.start(1, size=1)
     until(lambda: query_status(deployment.endpoints).healthy, "a leader")

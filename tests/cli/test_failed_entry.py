@@ -67,7 +67,7 @@ def allow_and_fail(self, operation):
     raise KeyError("planted\nbug")
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.deep)])
 def test_a_backup_from_the_data_of_a_failed_node_ends_before_the_entry(size, run, tmp_path, monkeypatch):
     monkeypatch.setattr(AccessControl, "allow", allow_and_fail)
@@ -97,7 +97,7 @@ def test_a_backup_from_the_data_of_a_failed_node_ends_before_the_entry(size, run
     check_cluster(endpoints, tmp_path / "new", token)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_cluster_that_0_6_0_has_stopped_starts_after_an_upgrade(tmp_path):
     old = import_release("0.6.0", tmp_path / "release")
     endpoints = free_endpoints(3)

@@ -66,6 +66,7 @@ def test_one_broken_member_is_replaced(run, mishap):
         assert held.held
 
 
+@pytest.mark.deep
 def test_the_files_from_before_a_restore_are_not_offered_as_the_state(run, endpoint):
     config = NodeConfig(1, {1: endpoint}, Path("data"))
     with running_node(config.data.absolute()) as node:

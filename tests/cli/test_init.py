@@ -20,7 +20,7 @@ from lessor.core.wire.requests import ChangeKind, ChangeMember
 
 from ..support.nodes import running_node
 from ..support.sockets import free_endpoints
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, lessor_process
 
@@ -175,7 +175,8 @@ def test_empty_nodes_stop_when_a_restored_node_contacts_them(deployment, tmp_pat
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "endpoint", mostly_slow(["127.0.0.1:7411", "tcp://:1", "tcp://127.0.0.1:65535", "tcp://a b:1", "\0"])
+    "endpoint",
+    mostly_deep(mostly_slow(["127.0.0.1:7411", "tcp://:1", "tcp://127.0.0.1:65535", "tcp://a b:1", "\0"]), keep=2),
 )
 def test_invalid_endpoint_in_a_request_does_not_crash_a_node(deployment, endpoint):  # P11
     deployment.start(1, [1])

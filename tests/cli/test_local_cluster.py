@@ -58,7 +58,7 @@ def test_a_machine_without_a_loopback_interface_is_reported(tmp_path: Path) -> N
     assert "cannot reach 127.0.0.1: Network is unreachable. The loopback interface is missing or down" in done.err
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_secure_cluster_brings_a_key_and_gives_the_old_one_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -52,7 +52,7 @@ def lock(service: str, name: str, *options: str) -> tuple[str, ...]:
     return ("lock", name, "--endpoints", service, "--ttl", "600", *options, "--")
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_lock_exits_with_the_code_of_the_command(service: str) -> None:
     assert run_process(*lock(service, "x"), "sh", "-c", "exit 7").code == 7
     assert run_process(*lock(service, "x"), "true").code == 0
@@ -99,7 +99,7 @@ def test_any_tells_the_command_which_names_it_got(service: str, client: lessor.C
         assert run_process(*arguments, "sh", "-c", 'echo "$LESSOR_LOCK_NAME"').out == "gpu1\ngpu2\n"
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_any_waits_for_a_name_or_says_who_is_in_the_way(service: str, client: lessor.Client) -> None:
     with client.lock("gpu0"):
         with client.lock("gpu1"):
@@ -434,7 +434,7 @@ def test_after_a_signal_the_lock_is_held_until_the_descendants_have_stopped(
 
 @pytest.mark.parametrize(
     ("before", "script"),
-    [("", "sleep 600 >&- 2>&- & echo $!"), ("sleep 600 >&- 2>&- & echo $!;", "kill $$")],
+    mostly_deep([("", "sleep 600 >&- 2>&- & echo $!"), ("sleep 600 >&- 2>&- & echo $!;", "kill $$")]),
     ids=["left by a command that exits", "not started by the command"],
 )
 @pytest.mark.slow

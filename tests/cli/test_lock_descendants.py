@@ -105,7 +105,9 @@ def test_a_cleanup_that_the_groups_sigterm_began_may_outlast_the_grace_period(se
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("number", "arguments"), mostly_slow([(signal.SIGTERM, ["setsid"]), (signal.SIGHUP, [])]))
+@pytest.mark.parametrize(
+    ("number", "arguments"), mostly_deep(mostly_slow([(signal.SIGTERM, ["setsid"]), (signal.SIGHUP, [])]))
+)
 def test_a_descendant_that_the_groups_signal_has_missed_or_not_ended_is_stopped(
     number: signal.Signals, arguments: list[str], service: str
 ) -> None:

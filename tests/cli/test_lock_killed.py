@@ -166,7 +166,7 @@ def test_a_suspended_guard_does_not_hide_the_exit_code(service: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "send", ["kill $PPID", "kill -STOP $PPID; (kill $PPID)"], ids=["itself", "a sender that exits"]
+    "send", mostly_deep(["kill $PPID", "kill -STOP $PPID; (kill $PPID)"]), ids=["itself", "a sender that exits"]
 )
 def test_the_command_can_signal_lessor_as_its_parent(service: str, send: str) -> None:
     assert run_process(*lock(service), "sh", "-c", f"{send}; exec sleep 600").code == 128 + signal.SIGTERM
@@ -193,7 +193,7 @@ def test_sigkill_ends_a_descendant_whose_main_thread_has_exited(service: str) ->
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("sender", ["stays", "exits"])
+@pytest.mark.parametrize("sender", mostly_deep(["stays", "exits"]))
 def test_a_sigterm_for_every_process_reaches_the_command_once(service: str, sender: str) -> None:
     """As from systemd or `pkill -u`. The guard gets its copy last, when a relayed one would be forwarded."""
     arguments = (*lock(service), sys.executable, "-c", STEP)

@@ -113,7 +113,7 @@ def test_endless_nesting_does_not_fill_the_environment() -> None:
     assert list_enclosing_tokens(environment, (name,)) == [str(token) for token in range(183, 200)]
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("inner_locks", mostly_deep([0, 2]))
 def test_a_crontab_line_around_a_decorated_job_fails(service: str, inner_locks: int) -> None:
     program = f"""

@@ -19,7 +19,7 @@ from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase
 from lessor.transport.ports import AddressInUse
 
 from ..support.platforms import needs_linux
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from .commands import DEAD_ENDPOINT, UNKNOWN_HOST, Run, finish, lessor_process, read_until, run_process
 
 
@@ -98,7 +98,7 @@ def test_a_node_reports_that_its_address_belongs_to_another_machine(bind: str, t
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", mostly_slow(["demo", "bench", "serve"]))
+@pytest.mark.parametrize("command", mostly_deep(mostly_slow(["demo", "bench", "serve"])))
 def test_commands_that_need_the_server_report_how_to_install_it(command: str, tmp_path: Path) -> None:
     # Importing `lessor.actors` again in this process would leave later tests with two copies of it.
     program = "import sys; sys.modules['pykka'] = None; from lessor.cli.main import main; sys.exit(main())"

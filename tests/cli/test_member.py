@@ -105,7 +105,7 @@ def members(make_cluster: Callable[[], Members]) -> Members:
     return make_cluster()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Members) -> None:
     """Runs right after startup, before the leader knows which releases the members run."""
     node = members.follower()
@@ -126,7 +126,7 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Member
 
 
 @pytest.mark.parametrize("kind", mostly_deep(["add", "replace"]))
-@pytest.mark.slow
+@pytest.mark.deep
 def test_the_command_waits_for_a_new_node_to_start(
     members: Members, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
@@ -166,7 +166,7 @@ def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[
     assert members.run("replace", "5", "--json").json["epoch"] == 2
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members) -> None:
     node = members.follower()
     wait_for_upgrade(members.endpoints.values())
@@ -200,7 +200,7 @@ def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixt
     assert "node 4 is no longer a member and can be stopped" in members.status()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_node_is_joining_until_its_status_shows_the_admission(
     members: Members, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -103,7 +103,7 @@ def test_both_commands_name_a_member_that_is_down_and_do_without_it(run, tmp_pat
         assert fault != "name" or "cannot be resolved" in result.err
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_backup_beside_a_leader_that_was_cut_off_has_every_acknowledged_write(run, tmp_path):
     with Cluster(3) as cluster, cluster.client() as client:
         cluster.partition(cluster.wait_for_leader(), clients=False)

@@ -76,7 +76,7 @@ def find_problem(words, *, is_whole):
     return ""
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_every_quoted_command_exists_and_every_recommended_command_line_parses():
     commands = [(path, *found) for path, source in read_sources().items() for found in list_commands(source)]
     assert len(commands) > 200

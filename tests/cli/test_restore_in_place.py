@@ -81,7 +81,7 @@ def test_a_server_starts_from_the_backup_and_its_previous_files_are_kept(run, pi
     assert (read_report("data"), read_report(previous), Path("data/.pgpass").exists()) == (b"saved", b"later", True)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("garbage", mostly_deep([b"", b"garbage" * 1000]), ids=["emptied", "overwritten"])
 def test_damaged_files_can_be_replaced(run, garbage):
     for path in Path("data").glob("*.db"):

@@ -217,7 +217,7 @@ def test_an_unwritable_data_directory_gives_exit_code_78(arguments: list[str], t
     assert str(tmp_path / "data" / "node.db") in result.err
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_node_with_a_parent_option_exits_with_its_parent(arguments: list[str]) -> None:
     script = """
 import os, subprocess, sys

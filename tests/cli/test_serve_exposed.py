@@ -145,6 +145,7 @@ def test_the_monitoring_port_does_not_count(tmp_path):
         assert lock_once(node.endpoints)
 
 
+@pytest.mark.deep
 def test_generated_keys_protect_an_embedded_node_which_still_waits_for_init():
     endpoint = free_endpoints(1)[1]
     with lessor.embedded(node_id=1, cluster={1: endpoint}, bind="*", secure=True) as node:

@@ -5,7 +5,7 @@ import pytest
 from lessor.cli import exit_codes
 from lessor.cli.suggestions import did_you_mean, suggest_option
 
-from ..support.tiers import mostly_slow
+from ..support.tiers import mostly_deep, mostly_slow
 from .commands import Run
 from .parsers import COMMANDS, PARSERS
 
@@ -63,7 +63,7 @@ def test_another_spelling_gets_its_suggestion(typed: str, meant: str) -> None:
     assert suggest_option(typed, list_flags("lock")) == f"; did you mean {meant}?"
 
 
-@pytest.mark.parametrize("command", mostly_slow(COMMANDS))
+@pytest.mark.parametrize("command", mostly_deep(mostly_slow(COMMANDS), keep=24))
 def test_every_typo_gets_its_suggestion(command: str) -> None:
     for names in (PARSERS[command].option_names(), set(PARSERS[command].commands)):
         for name in names:

@@ -57,7 +57,7 @@ def test_a_misspelled_pool_gets_a_hint(service: str, words: str, hint: str) -> N
     assert hint in run_process("lock", "--endpoints", service, *words.split(), "--", "true").err
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_show_says_that_a_crashed_holders_session_has_timed_out(client: lessor.Client, run: Run, service: str) -> None:
     crash_while_holding_and_waiting(client, service, session_timeout=3)
     until(lambda: client.describe("crashed")[0].orphaned, "the session times out")

@@ -16,6 +16,7 @@ from lessor.client.sync import work_reader
 from lessor.client.sync.work_reader import WorkReader
 from lessor.core import limits
 
+from ..support.tiers import mostly_deep
 from ..support.waiting import until
 
 HOUR_MS = 3_600_000
@@ -128,7 +129,7 @@ def test_a_run_that_hangs_is_running_until_the_job_is_overdue(client, ask, state
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("option", ["every", "min_hold", None])
+@pytest.mark.parametrize("option", mostly_deep(["every", "min_hold", None]))
 def test_a_host_that_runs_an_overdue_job_without_the_option_is_named(client, ask, monkeypatch, option):
     record_job(client, "report", success=make_run(27))
     if option:
@@ -229,7 +230,7 @@ def test_every_view_says_when_its_reading_is_incomplete(client, ask, monkeypatch
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", ["limit", "semaphore"])
+@pytest.mark.parametrize("kind", mostly_deep(["limit", "semaphore"]))
 def test_omitted_limits_are_mentioned_but_are_no_warning(service, ask, monkeypatch, kind):
     with crowding(service, monkeypatch, kind):
         listed = ask("ls", "--work", "--json")
@@ -263,13 +264,16 @@ def test_a_reader_searches_each_register_once_and_still_finds_new_work(client, m
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "data",
-    [
-        b"",
-        b"\xff",
-        b"[" * 50_000,
-        b'{"lessor_job": 1}',
-        json.dumps({"lessor_job": 1, "overdue_after_ms": 1e999, "first_ms": 1, "failures": 0}).encode(),
-    ],
+    mostly_deep(
+        [
+            b"",
+            b"\xff",
+            b"[" * 50_000,
+            b'{"lessor_job": 1}',
+            json.dumps({"lessor_job": 1, "overdue_after_ms": 1e999, "first_ms": 1, "failures": 0}).encode(),
+        ],
+        keep=2,
+    ),
     ids=range(5),
 )
 def test_a_damaged_record_breaks_no_view(client, ask, states, data):

@@ -73,7 +73,7 @@ def test_only_tokens_and_ellipses_may_differ() -> None:
     assert not matches("", "unexpected\n")
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_outage_examples_fail_skip_and_carry_on(names: dict[str, Any]) -> None:
     fail, skip, carry_on, _ = runnable(example("skipping the cleanup").page)
     with running_node() as stopped:

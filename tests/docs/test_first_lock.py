@@ -56,7 +56,7 @@ def test_no_example_configures_a_directory():
     assert [page.name for page in manual.MANUAL if any('configure("local:' in it.text for it in page.examples)] == []
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("block", LOCAL, ids=lambda block: block.page)
 def test_the_example_runs_as_pasted(block, tmp_path):
     [export] = [other.text for other in block.section() if other.language == "sh" and other.line < block.line]

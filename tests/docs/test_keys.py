@@ -34,7 +34,7 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         yield
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.usefixtures("server")
 def test_the_console_blocks_of_the_security_guide() -> None:
     for command, shown in PAGES["docs/operations/security.md"].console_steps:

@@ -78,7 +78,7 @@ def test_the_lock_is_held_until_the_stream_ends(
                 assert third.read() == b"bob,0\nbob,1\nbob,2\n"
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_lost_lease_cancels_the_background_task(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with provide_names(tmp_path, monkeypatch) as names:
         manual.run(runnable(manual.example("def start_import").page), names, names["endpoints"], patient=True)

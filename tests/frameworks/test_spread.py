@@ -98,6 +98,7 @@ def test_the_next_owner_continues_at_the_checkpoint(site):
     assert list_details(site, "saved") == ["1", "2", "3", "4", "5"]
 
 
+@pytest.mark.deep
 def test_only_checkpoints_of_deleted_feeds_that_have_stopped_are_erased(site):
     def list_checkpoints():
         return {register.path[-1] for register in site.client.registers(("feeds", "shards"))}
@@ -123,6 +124,7 @@ def test_each_kind_of_work_gets_its_own_handler_and_replica(site):
     assert set(list_owners()) == {"send_mail:mail", "send_invoices:billing", "update_index:search"}
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(
     ("ending", "status"), mostly_deep([("return", 0), ("SIGTERM", 143), ("SIGINT", -signal.SIGINT)])
 )
@@ -184,6 +186,7 @@ def test_a_handler_uses_the_permits_that_there_are(site):
     until(lambda: len(site.notes("polled")) >= 10, "ten calls")
 
 
+@pytest.mark.deep
 @needs_setpriv
 def test_a_dead_subprocess_is_restarted_and_a_live_one_is_asked_to_stop(site):
     replica = start_replica(site, "recorder.record")

@@ -92,7 +92,7 @@ def test_a_holder_that_keeps_the_gil_keeps_its_lease_and_ends_well(spawn, client
     assert wake(holder) == "ready"
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize(
     "program",
     mostly_deep(
@@ -160,14 +160,14 @@ NOT_KEPT = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("case", mostly_deep(NOT_KEPT))
 def test_the_ttl_applies_to(spawn, client, case):
     spawn(NOT_KEPT[case])
     assert client.acquire("job", timeout=60)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize(
     "child",
     mostly_deep(
@@ -249,7 +249,7 @@ def outwait_node(client, directory, looks="lease.held"):
     )
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("looks", mostly_deep(["lease.held", "not lease._record.has_lapsed"]), ids=["seen", "unseen"])
 def test_a_node_that_wakes_too_late_does_not_revive_a_lease(spawn, client, directory, looks):
     work = "lease = await client.acquire('job', ttl=TTL); " + outwait_node(client, directory, looks)
@@ -272,7 +272,7 @@ def test_a_block_that_was_told_of_a_loss_keeps_others_out_until_it_ends(spawn, c
     assert client.acquire("job", timeout=60)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_block_that_was_told_of_a_loss_keeps_nobody_out_once_its_loop_has_stopped(spawn, client, directory):
     work = outwait_node(client, directory).partition("; hog()")[0]
     holder = spawn(

@@ -101,7 +101,7 @@ def test_a_slow_start_is_logged_and_a_failed_one_is_no_matter_of_keys(endpoint, 
         client.acquire("job")
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_signalled_command_leaves_the_node_that_it_started_running(directory, endpoint, tmp_path):
     require_linux("adopting orphans")
     script = f"import lessor, os; lessor.connect({endpoint!r}).ping(); os.kill(os.getpid(), 15)"

@@ -48,7 +48,7 @@ def take(endpoint):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reserves a path with a socket")
 @pytest.mark.parametrize("is_replaced", mostly_deep([False, True]))
-@pytest.mark.slow
+@pytest.mark.deep
 def test_no_node_serves_a_deleted_directory_while_its_leases_may_be_held(directory, endpoint, tmp_path, is_replaced):
     with lessor.connect(endpoint) as holder:
         holder.acquire("job", ttl=120)
@@ -74,7 +74,7 @@ def test_no_node_serves_a_deleted_directory_while_its_leases_may_be_held(directo
             os.kill(pid, signal.SIGKILL)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_macos_keeps_the_path_of_a_deleted_directory_reserved(directory, endpoint, macos):
     with lessor.connect(endpoint) as client:
         client.acquire("job", ttl=300, detached=True)
@@ -101,7 +101,7 @@ def test_macos_warns_if_it_cannot_reserve_the_path(directory, endpoint, macos):
     assert "set XDG_STATE_HOME" in directory.log_file.read_text()
 
 
-@pytest.mark.parametrize("platform", ["native", "macos"])
+@pytest.mark.parametrize("platform", mostly_deep(["native", "macos"]))
 @pytest.mark.slow
 def test_a_directory_that_is_deleted_without_leases_can_be_used_again(directory, endpoint, platform, request):
     if platform == "macos":

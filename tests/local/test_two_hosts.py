@@ -120,7 +120,7 @@ def test_a_client_is_told_of_the_claim_and_how_to_clear_it(directory, endpoint):
         pass
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("end", mostly_deep(["request", "SIGTERM", "another host"]))
 def test_a_node_keeps_its_claim_until_it_exits(directory, end):
     with subprocess.Popen([sys.executable, "-c", NODE_ON_NFS, "local", "serve", directory.path]) as node:

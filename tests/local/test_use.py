@@ -70,7 +70,7 @@ for _ in range(20):
     assert directory.log_file.read_text().count("listens at") == 1
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_leases_keepers_and_watches_survive_a_kill(directory, endpoint):
     with lessor.connect(endpoint) as client, client.watch("other") as watch:
         lease = client.acquire("job", ttl=60, keeper="process", on_lost=lambda _: None)
@@ -151,7 +151,7 @@ def test_the_node_imports_nothing_of_the_application(directory, endpoint, tmp_pa
     assert directory.is_serving()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_gevent_can_start_the_node(directory, endpoint):
     pytest.importorskip("gevent")
     program = f"from gevent import monkey; monkey.patch_all()\n{TAKE}import os; os.chdir('my locks')\n{TAKE}"
@@ -159,7 +159,7 @@ def test_gevent_can_start_the_node(directory, endpoint):
     assert second == first + 1
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_pickled_function_takes_its_directory_along(directory):
     pytest.importorskip("cloudpickle")
     program = """
@@ -242,7 +242,7 @@ runpy.run_module("lessor", run_name="__main__")
 """
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_node_that_is_starting_obeys_a_new_stop_request_but_not_an_old_one(directory):
     local_node.ensure_node(directory.path)
     directory.stop()

@@ -52,6 +52,7 @@ def run(program, mode):
     subprocess.run([sys.executable, "-X", f"lazy_imports={mode}", "-c", program], check=True)
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("mode", mostly_deep(["normal", "all"]))
 def test_the_names_work_without_any_extra(mode):
     run(WITHOUT_EXTRAS + USE_NAMES, mode)

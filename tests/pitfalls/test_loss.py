@@ -31,7 +31,7 @@ def test_consul_reports_a_loss_minutes_too_late() -> None:
     assert first_reported_at(holder, LeaseState.LOST) < waiting.at < 1.1 * TTL_MS
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_consul_kills_the_command_long_after_the_next_grant() -> None:
     """`consul lock` kills its child 90 s after another node has the lock, `lessor lock` before the deadline."""
 

@@ -35,7 +35,7 @@ assert lease.release()
 """
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_kazoo_and_grpc_hang_after_a_fork(run: Run) -> None:
     """kazoo under Celery, and gRPC: the child inherits sockets but not threads. Here the client reinitializes."""
     child = """

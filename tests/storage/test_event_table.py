@@ -40,7 +40,7 @@ def execute_sql(directory: DataDirectory, statement: str) -> int:
         return shell.execute(statement).rowcount
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_events_are_the_same_after_a_restart_at_any_time(
     directory: DataDirectory, rng: random.Random, tmp_path: Path
 ) -> None:

@@ -81,6 +81,7 @@ def test_until_the_last_node_is_upgraded_a_cluster_goes_back_and_keeps_its_locks
             check_records(client, held)
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("size", [1, 3])
 def test_afterwards_it_needs_the_backup_from_before_the_upgrade(size, old, tmp_path):
     with LocalCluster(size) as cluster:
@@ -119,6 +120,7 @@ def test_afterwards_it_needs_the_backup_from_before_the_upgrade(size, old, tmp_p
         assert {status.version for status in cluster.status().responses} == {LAST_RELEASE}
 
 
+@pytest.mark.deep
 def test_so_does_a_local_directory(old, tmp_path, monkeypatch):
     monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "60")  # in case the test run is killed
     directory = LocalDirectory(tmp_path.resolve() / "locks")

@@ -55,7 +55,9 @@ def work_together(first, second, name):
         member.release()
 
 
-@pytest.mark.parametrize("order", [(1, 2, 3), (3, 2, 1)], ids=["leader first", "leader last"])
+@pytest.mark.parametrize(
+    "order", [(1, 2, 3), pytest.param((3, 2, 1), marks=pytest.mark.deep)], ids=["leader first", "leader last"]
+)
 def test_clients_of_both_releases_work_together_throughout_an_upgrade(order, tmp_path):
     old = install_release(LAST_RELEASE, tmp_path / "nodes")
     old_lessor = sys.modules[import_release(LAST_RELEASE, tmp_path / "client")]
@@ -100,6 +102,7 @@ def test_a_client_below_the_baseline_gets_one_refusal(release, endpoints, tmp_pa
     assert "upgrade" in message
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("release", TOO_OLD)
 def test_a_peer_below_the_baseline_stops_with_one_message(release, tmp_path):
     with LocalCluster(3) as cluster:

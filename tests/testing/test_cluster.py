@@ -279,7 +279,7 @@ def test_a_paused_node_writes_nothing(alone: Cluster, monkeypatch: pytest.Monkey
 # --- expire ----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_expiring_a_session_passes_its_leases_on(three: Cluster) -> None:
     client, next_one = three.client(), three.client()
     leases = [client.acquire("job", ttl=None), client.acquire("other", ttl=30), client.acquire("third", ttl=30)]
@@ -365,7 +365,7 @@ def test_a_node_that_ends_by_itself_is_reported(monkeypatch: pytest.MonkeyPatch)
         body()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("processes", [False, pytest.param(True, marks=pytest.mark.deep)])
 def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, processes: bool) -> None:

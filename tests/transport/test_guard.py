@@ -51,7 +51,7 @@ def send_in_background(peer: RawPeer, *messages: bytes) -> threading.Thread:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("size", mostly_slow([0, 1, 300, 100_000]))
+@pytest.mark.parametrize("size", mostly_deep(mostly_slow([0, 1, 300, 100_000])))
 def test_the_connection_of_an_endless_message_is_closed(port: GuardedPort, size: int) -> None:  # P10, P11
     part = zmtp_frame(bytes(size), more=True)
     with port.peer() as peer, port.peer() as other:
@@ -211,7 +211,7 @@ def test_a_connection_with_many_whole_messages_is_not_closed(port: GuardedPort, 
         assert port.counts.texts == []
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("size", mostly_deep([1_000, 1_000_000]))
 def test_a_connection_that_sends_while_the_reader_is_paused_is_not_closed(port: GuardedPort, size: int) -> None:
     """After a pause the guard checks before it reads, and must not count buffered data against the sender."""

@@ -26,6 +26,7 @@ from lessor.transport.security.secret import OPERATOR, find_secret
 from lessor.web import make_app
 
 from ..cli.commands import CliResult, finish, lessor_process, run_main
+from ..support.tiers import mostly_deep
 from .browser import Page
 from .conftest import WebClient
 from .helpers import acquire_lock
@@ -236,7 +237,7 @@ def serve_in_terminal(endpoints: str, *arguments: str) -> Iterator[Served]:
         yield Served(WebClient(urlsplit(url).port or 0), url, next(lines).split()[-1])
 
 
-@pytest.mark.parametrize("stream", ["stdin", "stderr"])
+@pytest.mark.parametrize("stream", mostly_deep(["stdin", "stderr"]))
 @pytest.mark.slow
 def test_no_token_is_generated_if_a_stream_is_redirected(stream: str) -> None:
     with run_in_terminal(**{stream: subprocess.PIPE}) as (process, _):

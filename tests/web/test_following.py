@@ -76,7 +76,7 @@ def test_a_subscriber_that_selects_data_lines_does_not_see_checkpoints(every_kin
 
 
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_script_can_resume_a_quiet_name_from_its_checkpoint(
     web: WebClient, service: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -276,7 +276,9 @@ def test_a_wait_that_disconnected_keeps_its_place(
     assert post(web, key)[1]["claim"] == place
 
 
-@pytest.mark.parametrize("retry", [BODY | {"holder": "second"}, {name: BODY[name] for name in ("name", "ttl", "data")}])
+@pytest.mark.parametrize(
+    "retry", mostly_deep([BODY | {"holder": "second"}, {name: BODY[name] for name in ("name", "ttl", "data")}])
+)
 @pytest.mark.slow
 def test_an_abandoned_wait_does_not_take_another_holder_for_its_retry(
     web: WebClient, other: WebClient, key: str, client: lessor.Client, retry: dict[str, Any]

@@ -110,7 +110,7 @@ def test_the_lease_is_renewed_despite_an_error_and_then_released(
     assert (process.communicate(timeout=60)[0], process.returncode, client.leases()) == ("", 0, [])
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_every_request_carries_the_access_token(start, client, serve, service, tmp_path, monkeypatch):
     monkeypatch.setenv("LESSOR_ACCESS_TOKEN", access_token := "0123456789abcdef" * 4)
     with serve(service, access_token=access_token) as guarded, client.watch("nightly-report") as watch:
@@ -176,7 +176,7 @@ def test_the_work_stops_when_the_lease_is_lost(start: Start, client: lessor.Clie
 
 
 @pytest.mark.usefixtures("client")
-@pytest.mark.slow
+@pytest.mark.deep
 def test_the_work_stops_when_renewals_hang(
     start: Start, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:

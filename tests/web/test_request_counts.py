@@ -94,7 +94,7 @@ def test_a_renewal_looks_up_only_a_lease_that_it_does_not_know(web: WebClient, s
         foreign.release()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize(
     "paths", mostly_deep([[["x"]], [["x"], ["x", "child"]]]), ids=["one name", "a name and its child"]
 )

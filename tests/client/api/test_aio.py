@@ -243,7 +243,7 @@ def test_concurrent_requests_travel_in_one_packet(
     run(body)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_the_engine_reads_all_responses_when_zmq_signals_only_once(
     node: Embedded, run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:

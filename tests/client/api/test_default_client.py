@@ -303,7 +303,7 @@ print(*[asyncio.run(each("x")) if inspect.iscoroutinefunction(each) else each("x
 """
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("configured", mostly_deep([True, False]))
 def test_functions_sent_by_value_lock_in_the_senders_namespace(node, client, configured):
     """Dask and Ray use cloudpickle, and their workers never run the program's `configure`."""

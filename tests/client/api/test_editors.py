@@ -30,7 +30,7 @@ def query(tmp_path_factory):
         yield lambda code: send(f"import lessor\n{code}")
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize(
     ("typed", "wanted"),
     mostly_deep(

@@ -17,7 +17,7 @@ from lessor.client.sansio.held_leases import HeldLeases
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared import waiting
 
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from .test_conformance import api, call, scenario  # noqa: F401 - `api` is a fixture
 
 # ruff: noqa: F811 - tests take the imported fixture as an argument
@@ -90,7 +90,7 @@ def hurried(monkeypatch):
     monkeypatch.setattr(waiting, "now_ms", lambda: clock.now_ms() + 3_600_000 * next(hours))
 
 
-@pytest.mark.parametrize("entry", mostly_slow(ENTRIES))
+@pytest.mark.parametrize("entry", mostly_deep(mostly_slow(ENTRIES), keep=4))
 @scenario
 async def test_a_late_grant_is_renewed_before_its_work_starts(api, monkeypatch, entry):
     tokens = age_grants(monkeypatch, age_deadlines)

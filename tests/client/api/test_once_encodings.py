@@ -18,6 +18,8 @@ from lessor.client.shared.origins import get_origin
 from lessor.client.shared.stored_results import decode_result, encode_result, find_other_origin
 from lessor.core.limits import DATA_BYTES_MAX, RESULT_BYTES_MAX
 
+from ...support.tiers import mostly_deep
+
 CYCLE = []
 CYCLE.append(CYCLE)
 
@@ -70,7 +72,8 @@ if __name__ == "__main__":
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("command", "module"), [("-m shop.charge", "shop.charge"), ("shop/charge.py", "charge.py"), ("shop/pay", "pay")]
+    ("command", "module"),
+    mostly_deep([("-m shop.charge", "shop.charge"), ("shop/charge.py", "charge.py"), ("shop/pay", "pay")]),
 )
 def test_a_main_module_has_one_name_in_a_program_and_in_its_children(tmp_path, command, module):
     (tmp_path / "shop").mkdir()

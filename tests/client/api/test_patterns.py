@@ -200,7 +200,7 @@ def test_the_patterns_in_asyncio(client):
     assert client.leases() == []
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("scoped", mostly_deep([False, True]))
 def test_a_lost_lock_is_given_up_without_waiting_out_an_outage(scoped, monkeypatch):
     monkeypatch.setattr("lessor.client.sync.connection.CLOSE_TIMEOUT_MS", 100)  # no node is left to respond

@@ -79,7 +79,7 @@ def try_lock(lock):
     return lock.acquire(blocking=False)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_pool_that_outlives_a_test_follows_the_locks_of_the_next(lessor_node):
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
         with settings.use_test_cluster("tcp://127.0.0.1:1", ""):  # that of an earlier test

@@ -10,6 +10,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 
 from ...support.nodes import running_node
+from ...support.tiers import mostly_deep
 
 
 def as_enum(value: Any) -> Any:
@@ -83,7 +84,7 @@ def visible(convert: Callable[[Any], Any]) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("convert", [as_enum, as_odd_subclass])
+@pytest.mark.parametrize("convert", mostly_deep([as_enum, as_odd_subclass]))
 def test_every_call_does_the_same_as_with_plain_values(convert: Callable[[Any], Any]) -> None:
     assert visible(convert) == visible(lambda value: value)
 

@@ -339,7 +339,7 @@ while True:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize("number", mostly_deep([signal.SIGTERM, signal.SIGINT]))
 def test_a_command_that_shuts_down_cleanly_has_not_succeeded(client, number):
     flags = ["--every", "365d", "--until-success", "--overdue-after", "400d", "--ttl", "600", *address(client)]
     process = lessor_process("lock", "job", *flags, "--", sys.executable, "-c", CLEAN_SHUTDOWN)
@@ -380,7 +380,7 @@ def start_job(entry, endpoints):
         return subprocess.Popen([sys.executable, *arguments], stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("entry", mostly_deep(["blocking", "asyncio", "command"]))
 def test_the_exit_waits_for_a_mark_that_an_outage_delays(entry):
     with Cluster(1) as cluster:

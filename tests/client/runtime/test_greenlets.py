@@ -14,6 +14,8 @@ import lessor
 from lessor.actors.embedded import Embedded
 from lessor.transport.local.directory import LocalDirectory
 
+from ...support.tiers import mostly_deep
+
 PROGRAM = Path(__file__).parent / "programs" / "greenlets.py"
 
 SCENARIOS = [
@@ -39,7 +41,7 @@ def run(*arguments: str, endpoints: str) -> "subprocess.CompletedProcess[str]":
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("library", ["gevent", "eventlet"])
+@pytest.mark.parametrize("library", mostly_deep(["gevent", "eventlet"]))
 def test_the_hub_is_detected(library: str) -> None:
     if find_spec(library) is None:
         pytest.skip(f"{library} is not installed")

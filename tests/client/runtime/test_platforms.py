@@ -15,7 +15,7 @@ from lessor.transport import waker
 PROGRAM = Path(__file__).parent / "programs" / "platforms.py"
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_both_clients_work(node: Embedded) -> None:
     endpoints = node.endpoints.replace("127.0.0.1", "localhost")
     done = subprocess.run(

@@ -89,7 +89,7 @@ def test_a_forked_child_using_its_parents_client_releases_only_its_own_leases(
     assert observer.leases() == []
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("has_thread", mostly_deep([False, True]))
 def test_a_celery_child_releases_its_leases_last_unless_a_thread_still_works(
     observer: lessor.Client, tmp_path: Path, *, has_thread: bool
@@ -223,7 +223,7 @@ DAEMON_WORK = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("work", mostly_deep(DAEMON_WORK))
 def test_a_celery_child_leaves_the_leases_of_a_live_daemon_thread(
     observer: lessor.Client, tmp_path: Path, work: str
@@ -233,7 +233,7 @@ def test_a_celery_child_leaves_the_leases_of_a_live_daemon_thread(
     assert [view.name for view in observer.leases()] == ["x"]
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize(
     "lock", mostly_deep(['client.lock("x")', 'client.cached_lock("x", ttl=600, idle=600, tenure=600)'])
 )

@@ -78,7 +78,7 @@ def test_a_lost_holder_stops(endpoint, setup, action, status):
     assert run(PRELUDE + LOSE.format(setup), endpoint, action) == status
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_lost_holder_stops_although_sigterm_is_blocked(endpoint):
     block = "import signal; signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])"
     assert run(block + PRELUDE + LOSE.format(""), endpoint, "terminate") == 143

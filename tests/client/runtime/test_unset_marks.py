@@ -85,7 +85,7 @@ def test_ctrl_c_ends_the_wait(cluster, way):
         assert "Traceback" not in process.stderr.read()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("way", mostly_deep(["script", "ended_loop"]))
 def test_the_end_of_the_lease_ends_the_wait(cluster, way):
     with finishing_in_an_outage(cluster, way, ttl=6) as process:
@@ -137,7 +137,7 @@ def test_close_returns_and_leaves_the_mark_to_a_thread(cluster, api):
 @pytest.mark.slow
 @pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("is_resumed_early", [False, True])
-@pytest.mark.parametrize("loop_end", ["closed", "stopped"])
+@pytest.mark.parametrize("loop_end", mostly_deep(["closed", "stopped"]))
 def test_the_mark_is_sent_without_a_loop_and_the_client_stays_usable(cluster, loop_end, is_resumed_early):
     async def use_again():
         if is_resumed_early:

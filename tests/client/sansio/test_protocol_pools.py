@@ -54,7 +54,7 @@ def test_a_free_pool_takes_one_small_request(size):
     assert lease.resources == world.claims()[0].resources
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_no_fault_leaves_a_waiter_with_the_wrong_names():  # P3, P6
     def scenario(world):
         _, outcome, free = queue(world, claim := pool(4, count=2, ttl_ms=60_000))
@@ -100,7 +100,7 @@ def test_no_timeout_is_too_short_to_find_the_last_free_name(size, wait_ms):
     assert not getattr(refused.value, "indefinite", False)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 @pytest.mark.parametrize("end", mostly_deep(["granted", "timeout", "abandoned", "closed"]))
 def test_a_waiter_polls_a_pool_that_is_too_large_to_queue_gently(end):
     world, claim = World(), pool(limits.POOL_NAMES_MAX + 1)

@@ -22,7 +22,7 @@ from lessor.transport.packets import decode_packet, encode_packet
 from ...support.fake_nodes import IDENTITY
 from ...support.fake_service import Hop, World, delivered
 from ...support.seeds import quick_and_deep_seeds
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from .old_nodes import serve_below_baseline
 
 OTHER = IDENTITY + 1
@@ -272,7 +272,7 @@ def test_one_response_shows_that_all_of_a_packet_are_from_an_earlier_state() -> 
         assert isinstance(outcome.value, Unavailable), outcome
 
 
-@pytest.mark.parametrize("seed", mostly_slow(quick_and_deep_seeds(8, 40)))
+@pytest.mark.parametrize("seed", mostly_deep(mostly_slow(quick_and_deep_seeds(8, 40)), keep=14))
 def test_no_lease_outlives_its_cluster_on_any_network(seed: int) -> None:
     rng = random.Random(seed)
     world = World()

@@ -12,7 +12,7 @@ from lessor.core.gateway import Gateway
 from lessor.core.members.peer_policy import NodeSettings
 
 from ...support.fake_service import LATENCY_MS, FakeClient, World
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 from ..fake_clients import contacted
 
 INSIDE = {node: f"tcp://inside{node}:7411" for node in (1, 2, 3)}
@@ -141,7 +141,7 @@ def test_a_leader_whose_connection_keeps_failing_is_still_tried() -> None:
     assert leader in targets[100:]
 
 
-@pytest.mark.parametrize("seed", mostly_slow(range(40)))
+@pytest.mark.parametrize("seed", mostly_deep(mostly_slow(range(40)), keep=13))
 def test_the_successor_of_a_leader_that_stands_still_is_found_soon(seed: int) -> None:
     """The other nodes name the old leader until the election. Then no guess may lead back to an unresponsive node."""
     random = Random(seed)

@@ -14,7 +14,7 @@ from lessor.core.wire.messages import CatchUpFrom, Leadership, Probe, Summary, T
 from lessor.core.wire.requests import Announce, ChangeKind, ChangeMember
 from lessor.core.wire.traits import NEEDS_UPGRADE
 
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 
 OPERATOR = ClientConnection(b"1", "ann", address="192.0.2.7")
 ADD = ChangeMember(1, ChangeKind.ADD, 4, "tcp://h4:1", 77, 0)
@@ -104,7 +104,7 @@ def test_a_new_node_is_proposed_once_and_only_after_it_has_caught_up():
 
 
 @pytest.mark.parametrize("role", mostly_slow([Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER]))
-@pytest.mark.parametrize(("sender", "receiver"), mostly_slow([(2, 4), (4, 2), (3, 4), (4, 3)]))
+@pytest.mark.parametrize(("sender", "receiver"), mostly_deep(mostly_slow([(2, 4), (4, 2), (3, 4), (4, 3)]), keep=2))
 def test_a_new_node_is_refused_if_one_port_is_closed_in_one_direction(sender, receiver, role):
     network = Network()
     network.start(4, 4)

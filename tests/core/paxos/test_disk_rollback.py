@@ -250,7 +250,7 @@ def test_the_node_can_restart_with_its_newest_disk(cluster: Cluster) -> None:
     assert cluster.is_serving()
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_without_the_comparison_two_values_are_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
     """Demonstrate the failure that the tests above guard against."""
     monkeypatch.setattr(RollbackCheckingAcceptor, "_on_position_report", lambda *_: None)

@@ -17,7 +17,7 @@ from ..support.queue_runs import run_queues, run_waiters
 EXTRA_RUNS_MAX = 40
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_every_command_succeeds_and_none_raises() -> None:
     missing = {*shapes(Command)["operation"].kind, *product([Transact], get_args(Check | Step)), *get_args(Result)}
     seed = derive_seed("every command")

@@ -169,7 +169,7 @@ def check_coverage(counts: Counter[str], version: int) -> None:
     assert not rare, f"too rare: {rare}"
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_after_everything_is_released_the_state_is_as_small_as_before() -> None:  # P10
     empty = len(StateMachine().snapshot())
     for seed in range(100):

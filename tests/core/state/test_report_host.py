@@ -26,7 +26,7 @@ from lessor.core.wire.entries import Batch
 from lessor.core.wire.results import NotHeld, SessionOpened
 
 from ...support.leases import NAMESPACE, StateDriver, check_consistent, claim, replay_log
-from ...support.tiers import mostly_slow
+from ...support.tiers import mostly_deep, mostly_slow
 
 HOUR_MS = 3_600_000
 
@@ -238,7 +238,7 @@ def test_a_report_ends_a_bounded_number_of_claims(leases: StateDriver, monkeypat
 
 
 @pytest.mark.parametrize("sweeps_max", mostly_slow([2, 1_000]))
-@pytest.mark.parametrize("work", mostly_slow([1, 3, 250]))
+@pytest.mark.parametrize("work", mostly_deep(mostly_slow([1, 3, 250])))
 def test_replays_and_snapshots_agree(monkeypatch: pytest.MonkeyPatch, work: int, sweeps_max: int) -> None:
     for name, limit in (("ENTRY_WORK_MAX", work), ("COMMAND_WORK_MIN", 1), ("SWEEPS_MAX", sweeps_max)):
         monkeypatch.setattr(limits, name, limit)

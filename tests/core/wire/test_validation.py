@@ -169,7 +169,7 @@ def test_the_rule_for_printable_text_does_not_depend_on_the_python_version() -> 
             assert category == "Cn" or (category == "Cf" and unicodedata.unidata_version > "14.0.0"), hex(code)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_names_exclude_exactly_the_control_characters() -> None:
     letters = list(map(chr, range(sys.maxunicode + 1)))
     controls = {letter for letter in letters if unicodedata.category(letter) == "Cc"}

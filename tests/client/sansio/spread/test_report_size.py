@@ -10,6 +10,7 @@ from lessor.core.wire.codec import INT_MAX
 from lessor.core.wire.commands import Claim, Describe
 from lessor.core.wire.resources import Mode, Resource
 
+from ....support.tiers import mostly_deep
 from .fleet import PATHS, Fleet
 
 LARGEST = Failures(SHARDS_MAX, INT_MAX, "E" * 1000, ("s" * 200,) * 3)
@@ -34,7 +35,7 @@ def test_long_names_are_shortened_visibly(error, shard):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("root_bytes", [5, 390, 500, 595])
+@pytest.mark.parametrize("root_bytes", mostly_deep([5, 390, 500, 595], keep=2))
 def test_the_largest_members_fit_in_one_response(root_bytes):
     paths, fleet = Paths(("r" * (root_bytes // 5),) * 5), Fleet()
     data, client = encode(shorten(LARGEST, paths)), fleet.client()

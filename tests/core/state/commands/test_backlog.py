@@ -140,7 +140,7 @@ def test_postponed_observers_do_not_miss_the_moment_when_their_path_was_free(lea
     run_with_restored_nodes(leases.log, postpones=True)
 
 
-@pytest.mark.slow
+@pytest.mark.deep
 def test_a_postponed_grant_does_not_hide_a_free_moment(leases):
     session = leases.session()
     tokens = [backlogs.ask(leases, session, Resource(path)).token for path in (("y", "a"), ("x",))]

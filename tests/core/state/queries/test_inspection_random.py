@@ -18,7 +18,7 @@ from ....support.inspections import random_inspection
 from ....support.model.history_generator import HistoryGenerator
 from ....support.model.lease_model_marks import MarkHistoryGenerator
 from ....support.seeds import quick_and_deep_seeds
-from ....support.tiers import mostly_slow
+from ....support.tiers import mostly_deep, mostly_slow
 from ...support.snapshots import build_snapshot
 
 WALL_CLOCKS_MS = (0, 1, 1_800_000_000_000, 1_800_000_000_300, 2**63 // 1_000_000)
@@ -42,7 +42,7 @@ def check_queries(state: StateMachine, rng: Random) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", quick_and_deep_seeds(3, 12))
+@pytest.mark.parametrize("seed", mostly_deep(quick_and_deep_seeds(3, 12), keep=5))
 @pytest.mark.parametrize("cls", [HistoryGenerator, MarkHistoryGenerator])
 def test_any_query_on_any_state_has_a_valid_result(
     cls: type[HistoryGenerator], seed: int, monkeypatch: pytest.MonkeyPatch
@@ -58,7 +58,7 @@ def test_any_query_on_any_state_has_a_valid_result(
         check_queries(state, rng)
 
 
-@pytest.mark.parametrize("seed", mostly_slow(range(4)))
+@pytest.mark.parametrize("seed", mostly_deep(mostly_slow(range(4))))
 @pytest.mark.parametrize("cls", [HistoryGenerator, MarkHistoryGenerator])
 def test_any_query_on_a_restored_backup_has_a_valid_result(cls: type[HistoryGenerator], seed: int) -> None:
     generator = cls(seed, versions.LATEST)

@@ -198,7 +198,7 @@ class CountingDict(dict[int, Any]):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("waiting", ["in the flow that is in the way", "in the flow that asks"])
+@pytest.mark.parametrize("waiting", mostly_deep(["in the flow that is in the way", "in the flow that asks"]))
 def test_a_task_with_many_claims_is_searched_once_within_the_limit(
     waiting: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10

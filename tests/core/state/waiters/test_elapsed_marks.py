@@ -14,6 +14,7 @@ from lessor.core.wire.results import HELD, WAITING, NotHeld, Throttled, Transact
 
 from ....support.leases import check_consistent
 from ....support.marks import mark, once, permit
+from ....support.tiers import mostly_deep
 from ...support.quotas import Marked, claim, exceeded_quota
 
 BACKLOG, WORK = 200, 5
@@ -35,18 +36,21 @@ def service(monkeypatch):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("operation", "is_free"),
-    [
-        (once("a"), lambda result: result.phase == HELD),
-        (claim("a"), lambda result: result.phase == HELD),
-        (replace(claim("a"), any_of=True), lambda result: result.status.phase == HELD),
-        (mark("a"), lambda result: result.cause == causes.MARKED),
-        (permit("a", limit=1), lambda result: result.cause == causes.MARKED),
-        (OBSERVER, lambda result: result.cause == causes.FREE),
-        (c.Transact((c.PathIsFree("default", ("a",)),), ()), lambda result: isinstance(result, Transacted)),
-        (c.Describe("default", ("a",)), lambda page: not page.claims),
-        (c.ListMarks("default", ("a",), False, 0, 9), lambda page: not (page.marks or page.count or page.units)),
-        (c.ListMarks("default", ("a",), True, 0, 9), lambda page: not (page.marks or page.count)),
-    ],
+    mostly_deep(
+        [
+            (once("a"), lambda result: result.phase == HELD),
+            (claim("a"), lambda result: result.phase == HELD),
+            (replace(claim("a"), any_of=True), lambda result: result.status.phase == HELD),
+            (mark("a"), lambda result: result.cause == causes.MARKED),
+            (permit("a", limit=1), lambda result: result.cause == causes.MARKED),
+            (OBSERVER, lambda result: result.cause == causes.FREE),
+            (c.Transact((c.PathIsFree("default", ("a",)),), ()), lambda result: isinstance(result, Transacted)),
+            (c.Describe("default", ("a",)), lambda page: not page.claims),
+            (c.ListMarks("default", ("a",), False, 0, 9), lambda page: not (page.marks or page.count or page.units)),
+            (c.ListMarks("default", ("a",), True, 0, 9), lambda page: not (page.marks or page.count)),
+        ],
+        keep=4,
+    ),
 )
 def test_its_name_is_free(service, operation, is_free):
     service.run(mark("a", keep_ms=1_000))
