@@ -99,11 +99,13 @@ class Backlog:
         self._delays: dict[int, None] = {}
         self._pools = PoolWork()
 
-    def record(self, state: StateMachine, events: list[Event], turns: "Turns", *, is_batch: bool) -> None:
+    def record(
+        self, state: StateMachine, events: list[Event], turns: "Turns", runs: list[int], *, is_batch: bool
+    ) -> None:
         """Follow a slot. Only a batch of the current term does any work."""
         self.sweeps_before, self.sweeps = self.sweeps, state.header.sweeps
         self._pools.record(state, events, turns, has_run=self._grant_from > 0)
-        scanned = range(self._grant_from, max(state.header.grant_from, turns.run_reached))
+        scanned = range(self._grant_from, max([state.header.grant_from, *runs]))
         self._grant_from = state.header.grant_from
         self._awaits_batch = not is_batch and (self._awaits_batch or turns.has_discarded)
         self._postponed_before, self._postponed = self._postponed, {}

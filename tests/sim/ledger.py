@@ -68,7 +68,7 @@ class Ledger(Checker):
         else:
             turns.follow_batch(state.clock_ms, self.world.referee.executions, events)
             turns.follow_steps(self.world.referee.steps)
-        self.backlog.record(state, events, turns, is_batch=batch is not None)
+        self.backlog.record(state, events, turns, self.world.referee.runs, is_batch=batch is not None)
         turns.settle(state, is_exhausted=self.backlog.is_exhausted)
         for goal in turns.reached:
             self.world.mark(goal)

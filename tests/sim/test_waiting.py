@@ -48,3 +48,8 @@ def test_every_guarantee_holds_while_searches_wait_in_the_gateway(monkeypatch):
     verdicts = [run_seed(seed, changes=changes) for seed in range(1, 9)]
     assert [verdict.failure for verdict in verdicts if verdict.failure] == []
     assert held
+
+
+@pytest.mark.slow
+def test_a_search_of_a_pool_counts_as_progress_although_a_release_makes_the_run_start_over() -> None:
+    assert not run_seed(778520217).failure

@@ -67,6 +67,23 @@ def record_executions(state: StateMachine) -> Iterator[list[Execution]]:
         vars(state).pop("_execute", None)
 
 
+@contextmanager
+def record_runs(state: StateMachine) -> Iterator[list[int]]:
+    """Note how far a postponed run gets, since a later phase of the entry can make it start over."""
+    reached, scheduler = [], state.absences._scheduler
+    resume = scheduler.resume_grants
+
+    def observe() -> None:
+        resume()
+        reached.append(state.header.grant_from)
+
+    scheduler.resume_grants = observe
+    try:
+        yield reached
+    finally:
+        del scheduler.resume_grants
+
+
 @dataclass(slots=True)
 class Waiter:
     claim: int
@@ -120,7 +137,6 @@ class Turns:
         self.hopeless = {claim for claim, waiter in self.waiters.items() if waiter.is_hopeless or waiter.is_reviving}
         """The waiters that were hopeless at any time in this slot."""
         self.moved: list[int] = []  # the claims for several permits that have changed queues, once for each time
-        self.run_reached = 0  # how far the postponed run got, before a command could make it start over
         self.reached: list[str] = []  # coverage goals
         self.has_discarded = False  # a new leader has discarded evidence
         self.work = 0  # an upper bound on the steps that have no event, apart from those in `PoolWork`
@@ -205,7 +221,6 @@ class Turns:
                 claim.claim for _, claim in step.moves if claim.windows_ms and claim.claim in step.before.claims
             ]
         self.work += len(self.moved)
-        self.run_reached = steps[0].after.grant_from if steps else 0
 
     def settle(self, state: StateMachine, *, is_exhausted: bool) -> None:
         """Finish a slot. If its budget was exhausted, let the steps that it has not taken remain due."""
