@@ -74,8 +74,10 @@ class LongCalls:
         self._due_ns = math.inf if timeout_ms is None else now_ns + 1_000_000 * timeout_ms
         if now_ns >= self._pause_end_ns:
             self.end_pause()
-        late_ns = self._due_ns + STALL_NS if is_urgent else math.inf
-        if self._wary_polls and is_urgent and not self.is_pausing:
+        if not is_urgent:
+            return poll(timeout_ms)
+        late_ns = self._due_ns + STALL_NS
+        if self._wary_polls and not self.is_pausing:
             late_ns, self._wary_polls = 0, self._wary_polls - 1
         if_late = compress([self._steps], map(partial(lt, late_ns), iter(awake_ns, None)))
         results: list[list[Any]] = []

@@ -72,3 +72,19 @@ def test_a_renewal_is_sent_early_if_further_stalls_would_make_it_late(stall_ms, 
     client.begin(lambda _: client.protocol.expect_stalls(stall_ms))
     world.run(100)
     assert world.service.kinds.count("renewed") == renewals
+
+
+def test_a_renewal_is_awaited_until_its_response_has_arrived():
+    """The engine pauses the application's threads for that long."""
+    world = World()
+    client = world.client()
+    finish(world, client.acquire("x", TTL_MS))
+    world.run(100)
+    assert not client.protocol.awaits_renewal
+    delivery, world.delivery = world.delivery, lambda _: ()
+    client.begin(lambda _: client.protocol.expect_stalls(TTL_MS))
+    world.run(100)
+    assert client.protocol.awaits_renewal
+    world.delivery = delivery
+    world.run(TTL_MS // 6)
+    assert (world.service.kinds.count("renewed"), client.protocol.awaits_renewal) == (1, False)
