@@ -58,6 +58,17 @@ class LinkNames(griffe.Extension):
             obj.docstring.value = NAME_IN_DOCSTRING.sub(lambda name: link_name(name, obj), prose) + prompt + examples
 
 
+class BindMethods(griffe.Extension):
+    """Describes a method that `as_method` has made of a function by a link to that function."""
+
+    def on_attribute_instance(self, *, attr: griffe.Attribute, **_: object) -> None:
+        if str(attr.value).startswith("as_method("):
+            module = "lessor.aio" if "aio" in attr.path.split(".") else "lessor"
+            link = f'<autoref identifier="{module}.{attr.name}">`{module}.{attr.name}`</autoref>'
+            attr.docstring = griffe.Docstring(f"Call {link} with this client.", parent=attr)
+            attr.value, attr.labels = None, set()
+
+
 def link_name(match: re.Match[str], source: griffe.Object) -> str:
     """Link to a name, or from asyncio code to its asyncio version. A name that has no entry stays plain text."""
     name, head = match[1], match[1].partition(".")[0]

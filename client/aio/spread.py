@@ -7,9 +7,8 @@ from collections.abc import Awaitable, Callable, Iterable
 from ..durations import Duration
 from ..errors import BadRequest
 from ..resources import Name
-from ..shared.client_ref import ClientRef
 from ..shared.spread.spread_options import check_handler, find_list_function, parse_terms
-from .lease_client import LeaseClient
+from .lease_client import LeaseClient, refer_to
 from .shard import Shard
 from .spread_runner import SpreadRunner
 
@@ -122,7 +121,7 @@ async def spread[T](
         raise BadRequest(f"until must be an event, got {until!r:.80}")
     if until is not None and not inspect.iscoroutinefunction(until.wait):  # asyncio only
         raise BadRequest("until must be an asyncio.Event; from another thread, set it with loop.call_soon_threadsafe")
-    client = (ClientRef(LeaseClient) if client is None else client._ref()).get()
+    client = refer_to(client).get()
     terms = parse_terms(
         name,
         namespace=client.namespace,

@@ -7,9 +7,8 @@ from collections.abc import Callable, Iterable
 from ..durations import Duration
 from ..errors import BadRequest
 from ..resources import Name
-from ..shared.client_ref import ClientRef
 from ..shared.spread.spread_options import check_handler, find_list_function, parse_terms
-from .lease_client import LeaseClient
+from .lease_client import LeaseClient, refer_to
 from .shard import Shard
 from .spread_runner import SpreadRunner
 
@@ -108,7 +107,7 @@ def spread[T](
     function = find_list_function(shards, allow_async=False)
     if until is not None and not callable(getattr(until, "is_set", None)):
         raise BadRequest(f"until must be an event, got {until!r:.80}")
-    client = (ClientRef(LeaseClient) if client is None else client._ref()).get()
+    client = refer_to(client).get()
     terms = parse_terms(
         name,
         namespace=client.namespace,

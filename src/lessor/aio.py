@@ -3,12 +3,11 @@
 from . import _refuse_attribute
 from .client.aio.client import Client, Lease, Lock, connect
 from .client.aio.default_client import default_client
-from .client.aio.default_lock import lock, try_lock
-from .client.aio.default_semaphore import semaphore
-from .client.aio.lock_any import lock_any
+from .client.aio.locks import lock, lock_any, try_lock
 from .client.aio.once import once
 from .client.aio.permit import Permit
 from .client.aio.rate_limit import CombinedRateLimit, RateLimit, rate_limit
+from .client.aio.recipes.semaphore import semaphore
 from .client.aio.recipes.singleton import singleton
 from .client.aio.shard import Shard
 from .client.aio.spread import spread

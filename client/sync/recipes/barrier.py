@@ -20,6 +20,7 @@ from ...shared.recipes import (
 )
 from ..lease import Lease
 from ..lease_client import LeaseClient
+from ..locks import lock
 from .base import Recipe
 from .watching import wake_only_for
 
@@ -56,7 +57,7 @@ class Barrier(Recipe):
         """
         deadline = Deadline(time.monotonic, timeout)
         with self._client.acquire(read(*self._presence), ttl=self._ttl, timeout=timeout) as presence:
-            with self._client.lock(self._gate, ttl=self._ttl, timeout=deadline.remaining()) as gate:
+            with lock(self._gate, ttl=self._ttl, timeout=deadline.remaining(), client=self._client) as gate:
                 round_id = self._client.read_register(self._gate).data or str(gate.token).encode()
                 index = self._count_arrivals(round_id)
                 if not index:  # the first party to arrive records the round ID, and the last one erases it

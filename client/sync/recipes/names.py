@@ -11,6 +11,7 @@ from ...shared.recipes import (
     NoSuchGroup,
     Skipped,
 )
+from ..reentrant_lock import ReentrantLock
 from .announcement import Announcement
 from .barrier import Barrier, DoubleBarrier
 from .cached_lock import CachedLock
@@ -19,7 +20,6 @@ from .gate import Gate
 from .group import Group
 from .observation import Observation
 from .party import Party
-from .reentrant_lock import ReentrantLock
 from .semaphore import Semaphore
 from .singleton import job_lease, singleton
 from .stable_leadership import StableLeadership

@@ -113,7 +113,7 @@ def script():
     import multiprocessing
     import runpy
 
-    import lessor.client.sync.default_lock  # noqa: F401
+    import lessor.client.sync.locks  # noqa: F401
 
     def run_script():
         try:

@@ -4,21 +4,21 @@ from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Any, Literal, overload
 
-from ...durations import Duration
-from ...errors import AcquireTimeout, LockMisused
-from ...resources import Name, format_resources, to_path, to_resources
-from ...runtime.with_statement import CallSite, WithStatement
-from ...shared import reentry, task_leases
-from ...shared.acquire_options import AcquireOptions, parse_acquire_options, parse_blocking
-from ...shared.connection import to_deadline
-from ...shared.functions import check_placeholders
-from ...shared.holds import Hold
-from ...shared.recipes import check_name_and_ttl
-from ..base_lock import BaseLock
-from ..lease import Lease, OnLost
-from ..lease_client import LeaseClient
-from ..lock import decorate, grant, make_block_error
-from ..task_id import current_task_id
+from ...core.wire.resources import Resource
+from ..durations import Duration
+from ..errors import AcquireTimeout, LockMisused
+from ..resources import Name, format_resources, to_path
+from ..runtime.with_statement import CallSite, WithStatement
+from ..shared import reentry, task_leases
+from ..shared.acquire_options import AcquireOptions, parse_acquire_options
+from ..shared.connection import to_deadline
+from ..shared.functions import check_placeholders
+from ..shared.holds import Hold
+from .base_lock import BaseLock
+from .lease import Lease
+from .lease_client import LeaseClient
+from .lock import decorate, grant, make_block_error
+from .task_id import current_task_id
 
 
 class ReentrantLock(BaseLock):
@@ -29,8 +29,8 @@ class ReentrantLock(BaseLock):
     LockMisused.
 
     `timeout` limits the wait of an `async with` statement or a decorated call, which then raises AcquireTimeout. It is
-    also the default for `acquire`. See `Client.acquire` for the other arguments. They apply to the one lease that all
-    levels share, so `max_hold` counts from the outermost acquisition, and `on_lost` runs once.
+    also the default for `acquire`. The other options are those of `Client.reentrant_lock`. They apply to the one lease
+    that all levels share, so `max_hold` counts from the outermost acquisition, and `on_lost` runs once.
 
     >>> async def example(client):
     ...     lock = client.reentrant_lock("ledger")
@@ -42,38 +42,19 @@ class ReentrantLock(BaseLock):
     False
     """
 
-    def __init__(
-        self,
-        client: LeaseClient,
-        name: Name,
-        *,
-        ttl: Duration | None = 30.0,
-        timeout: Duration | None = None,
-        data: bytes = b"",
-        max_hold: Duration | None = None,
-        progress_timeout: Duration | None = None,
-        on_lost: OnLost | None = None,
-        keeper: Literal["process"] | None = None,
-    ) -> None:
-        check_name_and_ttl(name, ttl)
-        self._extras: dict[str, Any] = {
-            "data": data,
-            "max_hold": max_hold,
-            "progress_timeout": progress_timeout,
-            "on_lost": on_lost,
-            "keeper": keeper,
-        }
-        parse_acquire_options(name, ttl, timeout, allow_async=True, **self._extras)  # invalid arguments fail here
+    def __init__(self, client: LeaseClient, name: Name, **options: Any) -> None:
         super().__init__()
         self._client = client._ref()
-        self._name, self._ttl, self._timeout = name, ttl, timeout
+        self._options: AcquireOptions[Lease] = parse_acquire_options(  # it cannot honor the last two, so they are fixed
+            Resource(to_path(name)), allow_async=True, **options, wait_for_release=True, cancel_on_loss=False
+        )
 
     def __repr__(self) -> str:
-        return f"<ReentrantLock {format_resources(to_resources(self._name))}>"
+        return f"<ReentrantLock {format_resources(self._options.resources)}>"
 
     def __call__[F: Callable[..., Awaitable[Any]]](self, function: F) -> F:
         """Decorate a function so that every call holds this lock. Decorated functions can call each other."""
-        check_placeholders(function, [to_path(self._name)])
+        check_placeholders(function, [self._options.resources[0].path])
         return decorate(function, self)
 
     @overload
@@ -95,9 +76,9 @@ class ReentrantLock(BaseLock):
         Raises:
             LeaseLost: this task acquired the lease earlier and has lost it, so the outer block is unprotected too.
         """
-        timeout = parse_blocking(blocking=blocking, timeout=self._timeout if blocking and timeout == -1 else timeout)
+        options = self._options.with_timeout(blocking=blocking, timeout=timeout)
         try:
-            return await self._enter(timeout if blocking else 0)
+            return await self._enter(options)
         except AcquireTimeout as error:
             if blocking or error.indefinite:
                 raise
@@ -126,7 +107,7 @@ class ReentrantLock(BaseLock):
             raise
 
     async def _enter_statement(self, statement: WithStatement, call_site: CallSite) -> Lease:
-        return await self._enter(self._timeout, statement, call_site)
+        return await self._enter(self._options, statement, call_site)
 
     async def _exit_statement(
         self,
@@ -148,7 +129,7 @@ class ReentrantLock(BaseLock):
             statement.entry = None
 
     def _find_for_exit(self, statement: WithStatement) -> Hold[Lease]:
-        return self._holds.find_for_exit(statement, current_task_id, to_resources(self._name))
+        return self._holds.find_for_exit(statement, current_task_id, self._options.resources)
 
     def _leave(self, hold: Hold[Lease]) -> bool:
         """End one level of nesting. Return whether it was the last one."""
@@ -160,7 +141,7 @@ class ReentrantLock(BaseLock):
             hold.lease._release_in_background()
 
     async def _enter(
-        self, timeout: Duration | None, statement: WithStatement | None = None, call_site: CallSite | None = None
+        self, options: AcquireOptions[Lease], statement: WithStatement | None = None, call_site: CallSite | None = None
     ) -> Lease:
         hold: Hold[Lease] = Hold(current_task_id(), call_site, manual=statement is not None and statement.manual)
         outer = self._holds.find_own(hold.task_id)
@@ -178,14 +159,11 @@ class ReentrantLock(BaseLock):
         try:
             if outer:
                 hold.outermost = outer.outermost or outer
-                reentry.refuse_stranger(hold.outermost, may_wait=timeout != 0)
+                reentry.refuse_stranger(hold.outermost, may_wait=options.wait_ms != 0)
                 lease = outer.lease
                 lease.check()
                 push(lease)
             else:
-                options: AcquireOptions[Lease] = parse_acquire_options(
-                    self._name, self._ttl, timeout, allow_async=True, **self._extras
-                )
                 reentry.note_owner(hold)
                 lease = await self._client.get()._acquire(options, on_acquired=push)
         except BaseException:
