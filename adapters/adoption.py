@@ -7,7 +7,7 @@ from sqlalchemy import BindParameter, Connection, CursorResult, bindparam, text
 
 from ..client.errors import BadRequest
 from .foreign_tokens import replace_foreign_tokens
-from .sqlalchemy_tables import find_tables
+from .sqlalchemy.tables import find_tables
 
 __all__ = ["adopt_fences"]
 

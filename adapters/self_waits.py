@@ -5,7 +5,6 @@ ends, and the lease is renewed meanwhile. It is refused only if that is certain.
 SQLAlchemy session, so a long wait for one is only logged.
 """
 
-import logging
 import threading
 import weakref
 from collections.abc import Callable, Iterator
@@ -14,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from ..client.errors import LockMisused
+from ..client.logs import log
 from ..client.runtime.task_ids import current_thread_id
 from ..client.shared.lease import BaseLease
 from ..client.warnings import is_first_warning
@@ -29,7 +29,6 @@ _ADVICE: Final = (
     "this one, write through its session or connection instead, or commit it first"
 )
 
-log = logging.getLogger("lessor.client.lock")
 
 _transactions: Final[weakref.WeakKeyDictionary[BaseLease, dict[int, weakref.ref["OpenTransaction"]]]] = (
     weakref.WeakKeyDictionary()

@@ -2,7 +2,7 @@
 
 import argparse
 
-from ..client.shared.settings import read_namespace_variable
+from ..client.shared.settings.location import read_namespace_variable
 from ..core.endpoints import check_url_is_complete
 from ..core.errors import BadRequest
 from ..transport.local.endpoint import find_directory

@@ -1,9 +1,9 @@
 """`lessor.start_watching`, with which a process watches its session directory before it has anything to lock."""
 
 from ..transport.local.endpoint import find_directory
-from .shared.client import resolve_session_dir
 from .shared.client_ref import ClientRef
-from .shared.settings import current_settings
+from .shared.settings.client_config import resolve_session_dir
+from .shared.settings.location import current_settings
 from .sync.lease_client import LeaseClient
 
 

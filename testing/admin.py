@@ -3,7 +3,7 @@
 import time
 from contextlib import ExitStack
 
-from ..client.shared.credentials import load_credentials
+from ..client.shared.settings.credentials import load_credentials
 from ..core.wire.commands import EndSession
 from ..core.wire.requests import Request, Response
 from ..transport import sockets

@@ -15,9 +15,9 @@ except ModuleNotFoundError as error:
     raise ImportError(f"lessor.testing requires the server extra ({error}); {explain_install('testing')}") from error
 
 from ..client.ops.status import ClusterStatus
-from ..client.shared.client import IMPLICIT_NAMESPACE, Options
 from ..client.shared.lease import BaseLease
-from ..client.shared.settings import current_settings, resolve
+from ..client.shared.settings.client_config import IMPLICIT_NAMESPACE, Options
+from ..client.shared.settings.location import current_settings, resolve
 from ..client.sync.client import Client, connect
 from ..client.views import LeaseView
 from ..core import limits

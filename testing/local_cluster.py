@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from ..client.runtime.interpreter import build_command, build_environment
-from ..client.shared.settings import KEY_VARIABLE
+from ..client.shared.settings.location import KEY_VARIABLE
 from ..platforms.fd_limits import ensure_fd_limit, estimate_node_fds
 from ..transport.ports import ReservedPorts
 from ..transport.security.keys import SECRET_FILE_VARIABLE, SECRET_VARIABLE

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ..client.shared.settings import ENDPOINTS_VARIABLE, KEY_VARIABLE
+from ..client.shared.settings.location import ENDPOINTS_VARIABLE, KEY_VARIABLE
 from ..platforms.fd_limits import raise_fd_limit
 from .continued import ContinuedNode
 

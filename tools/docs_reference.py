@@ -55,7 +55,7 @@ ALIASES = (
     "lessor.client.sync.spread.Shards",
     "lessor.client.aio.spread.Shards",
     "lessor.client.shared.notify.LossAction",
-    "lessor.client.shared.credentials.KeyFile",
+    "lessor.client.shared.settings.credentials.KeyFile",
 )
 """The type aliases in public signatures. They need an entry, so that the signatures can link to it."""
 

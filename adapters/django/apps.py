@@ -11,9 +11,9 @@ from django.core.signals import setting_changed
 from django.db import connections, router
 
 from ...client.errors import BadRequest
-from ...client.shared.client import join_endpoints
-from ...client.shared.configuration import configure
-from ...client.shared.settings import (
+from ...client.shared.settings.client_config import join_endpoints
+from ...client.shared.settings.configuration import configure
+from ...client.shared.settings.location import (
     NAMESPACE_VARIABLE,
     check_agreement,
     current_settings,

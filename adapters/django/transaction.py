@@ -19,9 +19,9 @@ from ...client.errors import BadRequest
 from ...client.resources import ResourceSpec
 from ...client.runtime.process import Finalizer
 from ...client.shared.acquire_options import NO_NAME, parse_acquire_options
-from ...client.shared.functions import ensure_finished, is_coroutine_function, prepare_decorator
+from ...client.shared.decorators.functions import ensure_finished, is_coroutine_function, prepare_decorator
 from ...client.shared.lease import BaseLease
-from ...client.shared.once import report_transaction
+from ...client.shared.marks.transactions import report_transaction
 from ...client.sync import default_client
 from ...client.sync.lease import Lease
 from ...client.sync.task_id import current_task_id

@@ -12,7 +12,7 @@ import django.db.models  # noqa: F401 - the next import is circular unless this 
 from asgiref.local import Local
 from django.db.backends.base.operations import BaseDatabaseOperations
 
-from ...client.shared.frameworks import ticks
+from ...client.frameworks import ticks
 from .internals import can_roll_back, in_transaction
 
 _WRITERS: Final = frozenset(["SQLInsertCompiler", "SQLUpdateCompiler", "SQLDeleteCompiler"])

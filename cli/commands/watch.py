@@ -13,11 +13,11 @@ from functools import partial
 from typing import Final
 
 from ...client.errors import ServiceBusy, Unavailable
+from ...client.logs import lock_log
 from ...client.operations import UNREACHABLE_REVISION
 from ...client.ops.serialization import serialize_event
 from ...client.ops.status import ClusterStatus, query_status
 from ...client.sansio.watch import Missed
-from ...client.shared.engine import progress_log
 from ...client.sync.watch import Watch
 from ...core.bookkeeping import Listing
 from ...core.wire.events import KINDS, Event, is_session_kind
@@ -146,7 +146,7 @@ def run(options: argparse.Namespace) -> int:
             options.parser.error(f"--kind {kind} requires --all")
     path = () if options.name is None else get_path(options)
     try:
-        with silenced(progress_log.log), connect_client(options) as client:
+        with silenced(lock_log), connect_client(options) as client:
             name, below = None if options.all else path, options.below or not path
             # Use `events` instead of `client.revision`, so that a refusal names the path that is being watched.
             read_page = partial(client.events, name, since=UNREACHABLE_REVISION, below=below)

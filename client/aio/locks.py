@@ -14,7 +14,7 @@ from ..errors import BadRequest
 from ..resources import Name, ResourceSpec, check_not_lock, flatten_resources, read, write
 from ..shared.acquire_options import NO_NAME, AcquireOptions, parse_acquire_options, pick_options
 from ..shared.client_ref import ClientRef
-from ..shared.functions import ensure_finished, prepare_decorator
+from ..shared.decorators.functions import ensure_finished, prepare_decorator
 from ..shared.methods import as_method
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient, refer_to

@@ -12,7 +12,7 @@ from ..runtime.with_statement import CallSite, WithStatement
 from ..shared import reentry, task_leases
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options
 from ..shared.connection import to_deadline
-from ..shared.functions import check_placeholders
+from ..shared.decorators.functions import check_placeholders
 from ..shared.holds import Hold
 from .base_lock import BaseLock
 from .lease import Lease

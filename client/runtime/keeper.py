@@ -26,13 +26,12 @@ from ...core.text import format_name
 from ...platforms import native
 from ..clock import now_ms
 from ..errors import Unavailable
+from ..logs import log
 from ..sansio.protocol import Protocol
 from ..sansio.records import LeaseRecord
 from .engine_log import log_from_engine
 from .interpreter import build_command, build_environment
 from .stopping import OWN_STATUS, prepare_fatal_signal
-
-log = logging.getLogger("lessor.client.shared.keeper")
 
 KEEPER_DEADLINE, PARENT_DEADLINE, RENEW_UNTIL, HOLD_UNTIL, ENDED, SLOT_COUNT = range(6)
 """Indexes into shared memory: the keeper's and the parent's deadlines for the lease, the times at which to stop
@@ -52,6 +51,8 @@ START_TIMEOUT_MS: Final = 60_000
 
 class Keeper:
     """The parent's handle on a keeper process."""
+
+    is_node = False
 
     def __init__(self, protocol: Protocol, ticket: str, record: LeaseRecord, signum: int) -> None:
         """Start the keeper. It sends `signum` to this process if the lease is lost, unless `signum` is 0."""
@@ -118,7 +119,7 @@ class Keeper:
     def pid(self) -> int:
         return self._process.pid
 
-    def merge_deadline(self, parent_deadline_ms: int) -> int:
+    def extend_deadline(self, _: LeaseRecord, parent_deadline_ms: int) -> int:
         """Publish the parent's deadline, and return that or the keeper's deadline, whichever is later."""
         self._shared[PARENT_DEADLINE] = max(self._shared[PARENT_DEADLINE], parent_deadline_ms)
         if now_ms() - self._polled_ms >= POLL_INTERVAL_MS_MAX:

@@ -10,7 +10,9 @@ from .records import LeaseRecord
 
 def can_rest(lease: LeaseRecord) -> bool:
     """Return whether expiry is the lease's only timer."""
-    has_other_deadline = lease.hold_until_ms or lease.hold_limit_ms or lease.keeper_deadline or not lease.ttl_ms
+    has_other_deadline = (
+        lease.hold_until_ms or lease.hold_limit_ms or not lease.ttl_ms or lease.has_keeper(is_node=False)
+    )
     return lease.state is LeaseState.HELD and not (has_other_deadline or lease.is_kept_alive or lease.in_doubt)
 
 

@@ -2,12 +2,11 @@
 
 import functools
 import inspect
-import logging
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from importlib import import_module
 
-log = logging.getLogger("lessor.client.shared.notify")
+from ..logs import log
 
 Callbacks = Iterable[Callable[[], object]]
 """Callbacks with their arguments bound. The iterator is advanced only after the previous callback has finished."""

@@ -1,14 +1,12 @@
 """Warns when a path and a path below it exclude each other, although the program seems to expect them not to."""
 
-import logging
 from typing import Final
 
 from ...core.text import format_name
 from ...core.wire.resources import COUNT, Resource, drop_covered, find_relative
+from ..logs import log
 from ..sansio.causes import NESTING_RULE
 from ..warnings import is_first_warning
-
-log = logging.getLogger("lessor.client.lock")
 
 NESTING_WARNINGS_MAX: Final = 10
 """How many of these warnings a process logs for each feature, such as `try_lock` or pools."""

@@ -9,11 +9,11 @@ from ..errors import BadRequest, LockMisused
 from ..resources import format_pool
 from ..shared import task_leases
 from ..shared.acquire_options import AcquireOptions
+from ..shared.arguments import check_count
 from ..shared.client_ref import ClientRef
 from ..shared.connection import to_deadline
 from ..shared.holds import Hold
 from ..shared.pool import Pool, parse_pool
-from ..shared.recipes import check_count
 from ..shared.waiting import Wait
 from .lease import Lease
 from .lease_client import LeaseClient

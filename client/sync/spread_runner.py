@@ -14,12 +14,13 @@ from typing import Any, Final
 from ...core.text import format_name
 from ...platforms import native
 from ...platforms.event_loops import running_loop_id
+from ..logs import log
 from ..runtime import green, sigterm
 from ..sansio.spread.host import Run, Terms
 from ..sansio.spread.problems import Problem
-from ..shared.functions import ensure_finished
+from ..shared.decorators.functions import ensure_finished
 from ..shared.spread.databases import closing_django_connections, own_flask_sessions
-from ..shared.spread.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, SpreadHost, log, start_thread
+from ..shared.spread.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, SpreadHost, start_thread
 from .connection import BlockingConnection
 from .lease import Lease
 from .relay import Relay

@@ -11,7 +11,8 @@ import uuid
 import pytest
 
 import lessor
-from lessor.client.shared import client_ref, settings
+from lessor.client.shared import client_ref
+from lessor.client.shared.settings import location as settings
 
 from .stacks import remove_django_databases
 

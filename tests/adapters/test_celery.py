@@ -17,7 +17,8 @@ from unittest.mock import Mock
 import pytest
 
 import lessor
-from lessor.client.shared import client_ref, settings
+from lessor.client.shared import client_ref
+from lessor.client.shared.settings import location as settings
 from lessor.client.sync.connection import BlockingConnection
 
 from ..docs.manual import example, manual_text

@@ -205,7 +205,7 @@ def test_a_begin_handler_that_finds_sqlite_locked(request, observer, monkeypatch
     with closing(SqlAlchemy(engine, use_orm=use_orm)) as transaction:
         transaction.migrate()
         if mode == "EXCLUSIVE":  # with a schema, the search for the fence table is what begins the transaction
-            monkeypatch.setattr("lessor.adapters.sqlalchemy_tables.declared_schemas", {"main"})
+            monkeypatch.setattr("lessor.adapters.sqlalchemy.tables.declared_schemas", {"main"})
         with rival(database), pytest.raises(GuardBusy, match="is locked"):
             transaction.lock("x", ttl=600)
         check_retry(transaction, database)

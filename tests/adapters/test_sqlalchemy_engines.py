@@ -8,7 +8,8 @@ import pytest
 from sqlalchemy import event, orm, text
 
 import lessor
-from lessor.adapters.sqlalchemy import _listen, lock_transaction
+from lessor.adapters.sqlalchemy import lock_transaction
+from lessor.adapters.sqlalchemy.transaction import _listen
 
 from ..support import databases
 from ..support.waiting import until

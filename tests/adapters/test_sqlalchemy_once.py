@@ -14,7 +14,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session
 
 import lessor
 from lessor.adapters.sqlalchemy import lock_transaction
-from lessor.adapters.sqlalchemy_once import WorkTransaction
+from lessor.adapters.sqlalchemy.once import WorkTransaction
 
 from ..support.project import ROOT
 from . import stacks

@@ -12,8 +12,8 @@ from alembic.operations import Operations
 from sqlalchemy import event, orm, text
 
 import lessor
-from lessor.adapters import sqlalchemy_tables
 from lessor.adapters.sqlalchemy import fence_table, lock_transaction, prune
+from lessor.adapters.sqlalchemy import tables as sqlalchemy_tables
 from lessor.client.aio import default_client as aio_default_client
 from lessor.client.sync import default_client
 from lessor.fencing import GuardBusy

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.client.shared.settings import KEY_VARIABLE
+from lessor.client.shared.settings.location import KEY_VARIABLE
 
 from ..support.nodes import running_node
 from ..support.sockets import free_port

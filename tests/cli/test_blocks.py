@@ -13,7 +13,7 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.shared.unused_marks import UnusedMarks
+from lessor.client.shared.marks.unused_marks import UnusedMarks
 from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
 from lessor.client.sync.recipes.markers import Start, make_marker_data, mark_start

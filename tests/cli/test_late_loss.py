@@ -10,7 +10,7 @@ from lessor.cli import exit_codes
 from lessor.cli.commands import hold
 from lessor.cli.commands.lock.signals import ReceivedSignal, SignalReceiver
 from lessor.client.sansio import held_leases
-from lessor.client.shared.unused_marks import UnusedMarks
+from lessor.client.shared.marks.unused_marks import UnusedMarks
 from lessor.client.sync.recipes import job_recorder
 
 from ..support.missed_notices import miss_notices

@@ -1,10 +1,11 @@
 """The client carries on when a listener, a thread or a setting fails."""
 
 import lessor
-from lessor.client.shared import client_ref, settings
+from lessor.client.shared import client_ref
 from lessor.client.shared.engine import local
 from lessor.client.shared.engine.presence import LocalPresence
 from lessor.client.shared.notify import run_inline
+from lessor.client.shared.settings import location as settings
 
 from ..support.fake_service import World
 

@@ -5,8 +5,8 @@ import warnings
 import pytest
 
 from lessor.client.errors import BadRequest
-from lessor.client.shared.functions import check_callback, check_placeholders
-from lessor.client.shared.name_function import NameFunction
+from lessor.client.shared.decorators.functions import check_callback, check_placeholders
+from lessor.client.shared.decorators.name_function import NameFunction
 
 
 def withdraw(account, amount):

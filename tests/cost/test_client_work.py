@@ -113,7 +113,9 @@ def choose_tier(row):
 
 @pytest.mark.parametrize("row", [pytest.param(row, marks=choose_tier(row), id=str(row)) for row in list_rows()])
 def test_the_work_of_a_crowd_grows_at_most_linearly(node, row, monkeypatch):
-    monkeypatch.setattr("lessor.client.shared.settings._configured", None)  # a crowd configures the default client
+    monkeypatch.setattr(
+        "lessor.client.shared.settings.location._configured", None
+    )  # a crowd configures the default client
     for _ in range(ATTEMPTS):
         if not (excess := find_excess(node.endpoints, row)):
             break

@@ -51,7 +51,7 @@ def provide_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[d
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("signal.signal", lambda *_: None)  # an example must not replace the handlers of pytest
     monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
-    monkeypatch.setattr("lessor.client.shared.settings._configured", None)
+    monkeypatch.setattr("lessor.client.shared.settings.location._configured", None)
     monkeypatch.setattr("lessor.client.shared.telemetry.instruments", None)
     with (
         running_node() as node,

@@ -76,7 +76,7 @@ with lessor.try_lock("export", ttl=60) as lease:
 @pytest.fixture(autouse=True)
 def default_client(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
-    monkeypatch.setattr("lessor.client.shared.settings._configured", None)
+    monkeypatch.setattr("lessor.client.shared.settings.location._configured", None)
     monkeypatch.setenv("no_proxy", HOST)
     with running_node() as node:
         lessor.configure(node.endpoints)

@@ -35,7 +35,7 @@ def run_python(*arguments, **options):
     ],
 )
 def test_every_default_is_raised_unless_the_test_opts_out(where, timeout, delays, warns, monkeypatch):
-    monkeypatch.setattr("lessor.client.shared.settings._configured", None)
+    monkeypatch.setattr("lessor.client.shared.settings.location._configured", None)
     if where == "test":
         found = runpy.run_path(PROGRAM)["measure"]()
     else:

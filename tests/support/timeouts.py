@@ -8,7 +8,7 @@ import pytest
 
 from lessor import AcquireTimeout, Unavailable
 from lessor.client.aio import connection as aio_connection
-from lessor.client.runtime import process_exit
+from lessor.client.runtime import process_exit, retirement
 from lessor.client.sync import connection
 from lessor.platforms.clock import continuous_ns
 
@@ -84,7 +84,7 @@ class Stopwatch:
 def extended_close_timeouts() -> Iterator[None]:
     """Give closed and collected clients ample time to release their leases, even on a slow machine."""
     with pytest.MonkeyPatch.context() as patch:
-        for module in (connection, aio_connection, process_exit):
+        for module in (connection, aio_connection, process_exit, retirement):
             for name in {"CLOSE_TIMEOUT_MS", "SHUTDOWN_TIMEOUT_MS"} & set(vars(module)):
                 patch.setattr(module, name, 1_000 * TEST_CLOSE_TIMEOUT_S)
         yield

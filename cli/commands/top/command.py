@@ -8,7 +8,7 @@ from typing import Final
 
 lazy from rich.console import Console
 
-from ....client.shared.engine import progress_log
+from ....client.logs import lock_log
 from ... import exit_codes
 from ...connection import connect_client
 from ...errors import require_extra
@@ -67,7 +67,7 @@ def register(commands: Commands[Parser]) -> None:
 def run(options: argparse.Namespace) -> int:
     require_extra("top", "rich")
     console = Console(highlight=False)
-    with silenced(progress_log.log), connect_client(options, description="lessor top") as client:
+    with silenced(lock_log), connect_client(options, description="lessor top") as client:
         poller = ClusterPoller(client, options.endpoints)
         if options.once or not sys.stdout.isatty():
             result = poller.poll()

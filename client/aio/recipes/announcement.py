@@ -10,6 +10,7 @@ from typing import Self
 from ....core.text import format_name
 from ....core.wire.commands import FOREVER
 from ...errors import ClientClosed, LessorError, LockMisused
+from ...logs import log
 from ...runtime.engine_log import log_from_engine
 from ...sansio.extensions.standing_claim import StandingClaim
 from ...sansio.records import LeaseRecord
@@ -19,8 +20,6 @@ from ...states import LeaseState, format_loss
 from ..lease import Lease
 from ..lease_client import LeaseClient
 from .base import Recipe
-
-log = logging.getLogger("lessor.client.party")
 
 
 class Announcement(Recipe):

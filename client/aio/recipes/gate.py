@@ -8,7 +8,9 @@ from ...durations import Duration
 from ...errors import NoSuchSemaphore, SemaphoreExists
 from ...resources import Name
 from ...sansio.watch import Missed
-from ...shared.recipes import Deadline, check_name_and_ttl, may_open_gate, subpath
+from ...shared.arguments import check_name_and_ttl, subpath
+from ...shared.deadline import Deadline
+from ...shared.participants import may_open_gate
 from ..lease_client import LeaseClient
 from .base import Recipe
 from .watching import wake_only_for

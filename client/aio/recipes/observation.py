@@ -5,7 +5,7 @@ from types import TracebackType
 from typing import Self
 
 from ...resources import Name
-from ...shared.recipes import may_change_holders
+from ...shared.participants import may_change_holders
 from ..lease_client import LeaseClient
 from .watching import wake_only_for
 

@@ -6,7 +6,8 @@ from types import TracebackType
 from typing import Protocol, Self
 
 from ...errors import LessorError, ServiceBusy, Unavailable
-from ...shared.recipes import Leader, LeadershipChanged, is_same_leader, leader_changed_error, leader_unknown_error
+from ...shared.participants import is_same_leader, leader_changed_error, leader_unknown_error
+from ...shared.recipes import Leader, LeadershipChanged
 from .monitor import Event, Monitor, make_event
 from .observation import Observation
 

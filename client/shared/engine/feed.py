@@ -26,14 +26,13 @@ from ....transport.local.endpoint import find_directory
 from ....transport.subscriptions import CHECK_CONNECTED_MS, CHECK_MS
 from ....transport.topics import encode_topic
 from ....transport.waker import Waker, make_waker
+from ...logs import log
 from ...runtime import green
 from ...runtime.engine_log import log_from_engine
 from ...runtime.process import register_fork_reset, retain_for_parent
 from ...sansio.feed import FeedTopics
 from ...sansio.protocol import Protocol
 from ...sansio.watch import POLL_INTERVAL_NO_FEED_S, WatchState
-
-log = logging.getLogger("lessor.client.shared.feed")
 
 BURST: Final = 32
 """Messages that are read before the thread looks for new watches."""

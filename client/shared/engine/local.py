@@ -10,7 +10,6 @@ from ....transport.local.endpoint import find_directory
 from ....transport.local.location import Location
 from ...clock import now_ms
 from ...errors import DirectoryUnusable
-from ..credentials import KeyFile
 lazy from ....transport.local.directory import AbandonedDirectory
 lazy from ...runtime.local_node import ensure_node
 
@@ -34,7 +33,7 @@ def locate(directory: Path, *, may_create: bool = True) -> Location:
     return location
 
 
-def to_addresses(endpoints: Sequence[str], key: KeyFile = None) -> tuple[Sequence[str], KeyFile]:
+def to_addresses[K](endpoints: Sequence[str], key: K) -> tuple[Sequence[str], K | str]:
     """Return the address to dial for each endpoint, and the key to use. This blocks while a local node starts."""
     if (directory := find_directory(endpoints)) is None:
         return endpoints, key

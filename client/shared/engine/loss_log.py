@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ....core.text import format_name
+from ...logs import lock_log
 from ...runtime.engine_log import log_from_engine
 from ...sansio.protocol import Protocol
 from ...sansio.records import LeaseRecord
@@ -15,8 +16,6 @@ INTERVAL_MS: Final = 1_000
 
 NAMES_MAX: Final = 10
 """How many leases a line names. It counts the others."""
-
-log = logging.getLogger("lessor.client.shared.loss_log")
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -57,7 +56,7 @@ class LossLog:
         unreported, self._unreported = self._unreported, {}
         for losses in unreported.values():
             self._next_report_ms = self._protocol.now_ms + INTERVAL_MS
-            log_from_engine(log, logging.WARNING, "%s", _describe(losses))
+            log_from_engine(lock_log, logging.WARNING, "%s", _describe(losses))
 
     def note_dropped_handles(self, now_ms: int) -> None:
         """Report the leases that the program has dropped, unless it soon exits or closes its client."""
@@ -79,7 +78,7 @@ class LossLog:
                 "`finally` clause or, to hold it on purpose, keep a reference to the lock or its lease"
             )
             others = f" and {len(held) - NAMES_MAX} more" if len(held) > NAMES_MAX else ""
-            log_from_engine(log, logging.WARNING, message, ", ".join(map(_format_lease, held[:NAMES_MAX])), others)
+            log_from_engine(lock_log, logging.WARNING, message, ", ".join(map(_format_lease, held[:NAMES_MAX])), others)
 
 
 def _describe(losses: _Losses) -> str:
@@ -100,4 +99,4 @@ def warn_about_collection(path: tuple[str, ...]) -> None:
         "released %s because its block was garbage collected without being exited; to go on holding it, keep a "
         "reference to the object that was entered, or to its ExitStack"
     )
-    log_from_engine(log, logging.WARNING, message, format_name(path))
+    log_from_engine(lock_log, logging.WARNING, message, format_name(path))

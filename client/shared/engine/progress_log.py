@@ -4,6 +4,7 @@ import logging
 from typing import Final
 
 from ....core.wire.commands import BindSession, Ping, Renew, RenewMany, ReportDeaths, Withdraw
+from ...logs import lock_log
 from ...runtime.engine_log import log_from_engine
 from ...sansio.calls import Call
 from ...sansio.protocol import Protocol
@@ -16,8 +17,6 @@ BACKOFF_FACTOR: Final = 5
 
 INTERVAL_MS_MAX: Final = 300_000
 """The maximum interval between two warnings."""
-
-log = logging.getLogger("lessor.client.shared.progress_log")
 
 
 class ProgressLog:
@@ -36,7 +35,7 @@ class ProgressLog:
         # A scan visits every request, so the next one waits until a request can have become slow.
         self._next_scan_ms = now_ms + FIRST_WARNING_MS
         if (refusal := protocol.queue_refusal) and not self._was_refused:
-            log_from_engine(log, logging.WARNING, "waiting for a lock, but %s; still trying", refusal)
+            log_from_engine(lock_log, logging.WARNING, "waiting for a lock, but %s; still trying", refusal)
         self._was_refused = bool(refusal)
         oldest = None if protocol.closed else _find_oldest_call(protocol)
         if oldest is None or now_ms - oldest.started_ms < FIRST_WARNING_MS:
@@ -51,7 +50,7 @@ class ProgressLog:
             while waited_ms >= self._warn_after_ms:
                 self._warn_after_ms = min(self._warn_after_ms * BACKOFF_FACTOR, self._warn_after_ms + INTERVAL_MS_MAX)
             log_from_engine(
-                log,
+                lock_log,
                 logging.WARNING,
                 "waiting for the lock service at %s for %d s: %s; still trying",
                 ", ".join(protocol.endpoints),
@@ -62,8 +61,8 @@ class ProgressLog:
 
 def log_blocker(name: str, cause: str, is_block: bool) -> None:  # noqa: FBT001
     """Log why a claim is queued. Waiting for a holder is normal, so warn only of a block, such as a lock delay."""
-    if log.isEnabledFor(level := logging.WARNING if is_block else logging.INFO):
-        log_from_engine(log, level, "waiting for %s: %s", name, cause)
+    if lock_log.isEnabledFor(level := logging.WARNING if is_block else logging.INFO):
+        log_from_engine(lock_log, level, "waiting for %s: %s", name, cause)
 
 
 class WatchLog:
@@ -80,11 +79,11 @@ class WatchLog:
             self._failing_since_ms = started_ms
         if type(error) is not self._logged_error and now_ms - self._failing_since_ms >= FIRST_WARNING_MS:
             self._logged_error = type(error)
-            log_from_engine(log, logging.WARNING, "cannot watch %s: %s; still trying", self._watched, str(error))
+            log_from_engine(lock_log, logging.WARNING, "cannot watch %s: %s; still trying", self._watched, str(error))
 
     def record_success(self) -> None:
         if self._logged_error is not None:
-            log_from_engine(log, logging.WARNING, "watching %s again", self._watched)
+            log_from_engine(lock_log, logging.WARNING, "watching %s again", self._watched)
         self._failing_since_ms, self._logged_error = None, None
 
 

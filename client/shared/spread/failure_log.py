@@ -1,6 +1,5 @@
 """Logs a traceback for each distinct failure, and counts its repetitions. One cause can fail 10,000 handlers."""
 
-import logging
 from collections import deque
 from contextlib import suppress
 from contextvars import copy_context
@@ -10,6 +9,7 @@ from typing import Final
 
 from ....core.text import format_name, printable
 from ...clock import now_ms
+from ...logs import log
 from ...sansio.spread.problems import REPEAT_MS
 
 GATHER_MS: Final = 1_000
@@ -23,8 +23,6 @@ FAILURES_MAX: Final = 200
 
 MESSAGE_MAX: Final = 500
 """How many characters of an exception's message are kept."""
-
-log = logging.getLogger("lessor.client.spread")
 
 
 @dataclass(slots=True)

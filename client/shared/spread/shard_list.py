@@ -1,12 +1,12 @@
 """Calls the function that lists the shards of a spread, and keeps the last valid list if it fails."""
 
-import logging
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Final
 
 from ....core.text import format_name
 from ...clock import now_ms
+from ...logs import log
 from ...runtime import green
 from ...sansio.spread.failing import HANG_MS
 from ...sansio.spread.formats import NO_RETURN, Key, Paths
@@ -22,8 +22,6 @@ SLOW_MS: Final = 15_000
 
 REPEAT_MS: Final = 60_000
 """How often a failure that has not changed is logged again."""
-
-log = logging.getLogger("lessor.client.spread")
 
 
 class ShardList:

@@ -13,8 +13,8 @@ from ...errors import BadRequest
 from ...resources import Name, to_exact_resource, to_path
 from ...sansio.spread.formats import ID_BYTES, SHARDS_MAX, Key, Paths, make_key
 from ...sansio.spread.host import Item, Terms
-from ..functions import accepts_arguments, is_coroutine_function, is_generator_function
-from ..recipes import check_count
+from ..arguments import check_count
+from ..decorators.functions import accepts_arguments, is_coroutine_function, is_generator_function
 
 
 def parse_terms(

@@ -11,18 +11,18 @@ from ....core.wire.commands import FOREVER
 from ...clock import now_ms
 from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, LockMisused, Unavailable
+from ...frameworks import ticks
 from ...resources import Name, format_resources
 from ...runtime.task_ids import refer_to_thread
 from ...runtime.with_statement import CallSite, WithStatement
 from ...sansio.extensions.lease_cache import LeaseCache, Turn
 from ...shared import task_leases
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
+from ...shared.arguments import check_name_and_ttl
+from ...shared.decorators.functions import check_placeholders
 from ...shared.engine.loss_log import warn_about_collection
-from ...shared.frameworks import ticks
-from ...shared.functions import check_placeholders
 from ...shared.holds import Hold
 from ...shared.lease import was_released
-from ...shared.recipes import check_name_and_ttl
 from ..base_lock import BaseLock
 from ..lease import Lease
 from ..lease_client import LeaseClient

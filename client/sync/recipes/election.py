@@ -8,7 +8,9 @@ from typing import Literal, Self
 from ....core.text import format_name
 from ...durations import Duration
 from ...resources import Name
-from ...shared.recipes import Leader, check_name_and_ttl, find_leader, list_candidates, subpath
+from ...shared.arguments import check_name_and_ttl, subpath
+from ...shared.participants import find_leader, list_candidates
+from ...shared.recipes import Leader
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .base import Recipe

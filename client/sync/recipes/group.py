@@ -1,28 +1,27 @@
 # Generated from client/aio/recipes/group.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Group membership with unique member names."""
 
+from typing import Final
+
+from ....core import limits
 from ....core.text import format_name
 from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
 from ...normalization import normalize
 from ...resources import Name, units, write
 from ...shared.acquire_options import parse_acquire_options
+from ...shared.arguments import check_name_and_ttl, subpath
 from ...shared.connection import to_deadline
-from ...shared.recipes import (
-    GROUP_SIZE_MAX,
-    GroupNotEmpty,
-    Member,
-    MemberExists,
-    NoSuchGroup,
-    check_name_and_ttl,
-    list_members,
-    subpath,
-)
+from ...shared.participants import list_members
+from ...shared.recipes import GroupNotEmpty, Member, MemberExists, NoSuchGroup
 from ...shared.waiting import Wait
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .base import Recipe
 from .observation import Observation
+
+GROUP_SIZE_MAX: Final = limits.SEMAPHORE_LIMIT_MAX
+"""A group is a semaphore, so that it can exist while empty. Each member holds one unit, and the limit is never hit."""
 
 
 class Group(Recipe):

@@ -4,7 +4,9 @@
 from ...durations import Duration
 from ...resources import Name, read
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
-from ...shared.recipes import Member, check_name_and_ttl, list_members, subpath
+from ...shared.arguments import check_name_and_ttl, subpath
+from ...shared.participants import list_members
+from ...shared.recipes import Member
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .announcement import Announcement

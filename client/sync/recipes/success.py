@@ -5,9 +5,10 @@ from collections.abc import Sequence
 from functools import partial
 
 from ....core.text import format_name
-from ...shared.once import TransactionWatch, ensure_done
-from ...shared.periods import SUCCESS_DATA, Period
-from ...shared.success_mark import SuccessMark
+from ...shared.decorators.functions import ensure_done
+from ...shared.marks.periods import SUCCESS_DATA, Period
+from ...shared.marks.success_mark import SuccessMark
+from ...shared.marks.transactions import TransactionWatch
 from ..lease import Lease
 from ..lease_client import LeaseClient
 from .markers import make_mark_claim, read_wall_ms

@@ -9,7 +9,8 @@ import pytest
 
 import lessor
 from lessor.client.runtime.task_ids import current_thread_id
-from lessor.client.shared import client_ref, settings, task_leases
+from lessor.client.shared import client_ref, task_leases
+from lessor.client.shared.settings import location as settings
 from lessor.core.wire.commands import FOREVER
 
 from ...support.tiers import mostly_slow

@@ -18,7 +18,8 @@ import pytest
 
 import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, LeaseState, LockMisused
-from lessor.client.shared import client_ref, settings
+from lessor.client.shared import client_ref
+from lessor.client.shared.settings import location as settings
 from lessor.client.shared.task_leases import EnclosingLeases
 
 from ...support.missed_notices import miss_notices

@@ -17,7 +17,8 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 import pytest
 
 import lessor
-from lessor.client.shared import client_ref, settings
+from lessor.client.shared import client_ref
+from lessor.client.shared.settings import location as settings
 from lessor.recipes import SKIPPED, job_lease, singleton
 from lessor.testing.admin import end_session
 

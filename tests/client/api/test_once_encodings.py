@@ -13,9 +13,9 @@ from uuid import UUID
 import pytest
 
 from lessor import BadRequest, ResultNotStored
-from lessor.client.shared.fingerprints import hash_fingerprint
-from lessor.client.shared.origins import get_origin
-from lessor.client.shared.stored_results import decode_result, encode_result, find_other_origin
+from lessor.client.shared.marks.fingerprints import hash_fingerprint
+from lessor.client.shared.marks.origins import get_origin
+from lessor.client.shared.marks.stored_results import decode_result, encode_result, find_other_origin
 from lessor.core.limits import DATA_BYTES_MAX, RESULT_BYTES_MAX
 
 from ...support.tiers import mostly_deep
@@ -58,7 +58,7 @@ def test_a_script_is_known_by_its_file(module):
 
 PRINT_ORIGINS = """
 import multiprocessing
-from lessor.client.shared.origins import get_origin
+from lessor.client.shared.marks.origins import get_origin
 
 def main(): ...
 class Job:

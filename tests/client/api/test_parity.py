@@ -14,8 +14,8 @@ from lessor.client import operations
 from lessor.client.aio import lease as aio_holding
 from lessor.client.aio import watch as aio_watching
 from lessor.client.durations import Duration
-from lessor.client.shared.client import Options
 from lessor.client.shared.recipes import Leader, Member
+from lessor.client.shared.settings.client_config import Options
 from lessor.client.sync import lease as holding
 from lessor.client.sync import watch as watching
 from lessor.client.views import Description

@@ -18,7 +18,7 @@ from ...support.tiers import mostly_deep, mostly_slow
 def _environment(node, client, monkeypatch):
     monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
     monkeypatch.setenv("LESSOR_NAMESPACE", client.namespace)
-    monkeypatch.setattr("lessor.client.shared.settings._configured", None)
+    monkeypatch.setattr("lessor.client.shared.settings.location._configured", None)
     monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
 
 

@@ -12,7 +12,8 @@ import cloudpickle
 import pytest
 
 import lessor
-from lessor.client.shared import client_ref, settings
+from lessor.client.shared import client_ref
+from lessor.client.shared.settings import location as settings
 
 from ...support import databases
 from ...support.tiers import mostly_slow

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.client.shared import settings
+from lessor.client.shared.settings import location as settings
 
 from ...support.nodes import running_node
 from ...support.tiers import mostly_deep, mostly_slow

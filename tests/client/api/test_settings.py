@@ -16,8 +16,8 @@ import pytest
 
 import lessor
 from lessor.cli.app import main
-from lessor.client.shared import settings
-from lessor.client.shared.client import Options, SessionOptions
+from lessor.client.shared.settings import location as settings
+from lessor.client.shared.settings.client_config import Options, SessionOptions
 
 from ...support.given_warnings import forget_warnings
 from ...support.tiers import mostly_slow
@@ -103,7 +103,7 @@ def test_connect_takes_the_configured_key_only_with_the_configured_endpoints(mon
     def find_key(*arguments, **options):
         return create(*arguments, **options)._config.to_settings().key
 
-    monkeypatch.setattr("lessor.client.shared.client.load_credentials", lambda _: None)
+    monkeypatch.setattr("lessor.client.shared.settings.client_config.load_credentials", lambda _: None)
     monkeypatch.setenv("LESSOR_ENDPOINTS", UNUSED)
     monkeypatch.setenv("LESSOR_KEY", str(tmp_path / "variable.key"))
     lessor.configure(key=tmp_path / "configured.key")

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import lessor
-from lessor.client.shared import settings
+from lessor.client.shared.settings import location as settings
 
 from .test_default_client import _environment  # noqa: F401 - a fixture
 

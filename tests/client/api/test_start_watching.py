@@ -6,7 +6,7 @@ import pytest
 
 import lessor
 from lessor.client.shared import client_ref
-from lessor.client.shared.settings import store_settings
+from lessor.client.shared.settings.location import store_settings
 
 from ...support.holders import kill, spawning
 from ...support.platforms import needs_linux

@@ -21,7 +21,7 @@ from ...support.waiting import until
 def _environment(node, client, monkeypatch):
     monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
     monkeypatch.setenv("LESSOR_NAMESPACE", client.namespace)
-    monkeypatch.setattr("lessor.client.shared.settings._configured", None)
+    monkeypatch.setattr("lessor.client.shared.settings.location._configured", None)
     monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
 
 

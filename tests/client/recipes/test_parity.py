@@ -72,7 +72,7 @@ async def scenario(endpoints: str, namespace: str, example: Callable[[Any], Any]
 
 @pytest.mark.parametrize("module", mostly_deep(mostly_slow(EXAMPLES), keep=8))
 def test_the_docstring_examples_run(module: str, node, monkeypatch) -> None:
-    monkeypatch.setattr("lessor.client.shared.settings._configured", None)
+    monkeypatch.setattr("lessor.client.shared.settings.location._configured", None)
     monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
     lessor.configure(node.endpoints, module)
     with lessor.connect(node.endpoints, module) as client:

@@ -4,8 +4,8 @@ from itertools import product
 
 import pytest
 
-from lessor.client.shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, SKEW_MS_MAX, describe_period, find_period
-from lessor.client.shared.recipes import Deadline
+from lessor.client.shared.deadline import Deadline
+from lessor.client.shared.marks.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, SKEW_MS_MAX, describe_period, find_period
 from lessor.core import limits
 
 HOUR_MS = 3_600_000

@@ -17,7 +17,7 @@ from lessor.cli.app import main as run_command
 from lessor.cli.commands.lock import supervisor
 from lessor.client.aio.connection import AsyncConnection
 from lessor.client.aio.recipes import markers as aio_markers
-from lessor.client.shared.periods import SKEW_MS_MAX, Period, early_calls
+from lessor.client.shared.marks.periods import SKEW_MS_MAX, Period, early_calls
 from lessor.client.sync.connection import BlockingConnection
 from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers

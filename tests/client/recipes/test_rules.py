@@ -8,8 +8,8 @@ import pytest
 import lessor
 from lessor import BadRequest
 from lessor.client.sansio.watch import Missed
+from lessor.client.shared.deadline import Deadline
 from lessor.client.shared.pool import Candidates, Pool
-from lessor.client.shared.recipes import Deadline
 from lessor.core.wire.events import Event
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from lessor.client.operations import Events
 from lessor.client.sansio.watch import WatchState
-from lessor.client.shared.recipes import may_change_holders
+from lessor.client.shared.participants import may_change_holders
 from lessor.client.sync.watch import Watch
 from lessor.core.wire.events import Event
 

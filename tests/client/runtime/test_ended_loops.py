@@ -8,7 +8,8 @@ from contextlib import ExitStack, closing
 import pytest
 
 import lessor
-from lessor.client.shared import client_ref, settings
+from lessor.client.shared import client_ref
+from lessor.client.shared.settings import location as settings
 
 from ...support.tiers import mostly_deep, mostly_slow
 from ...support.waiting import until

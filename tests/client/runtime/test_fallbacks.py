@@ -68,7 +68,7 @@ def test_a_client_that_fails_to_shut_down_does_not_keep_the_others_open(monkeypa
     broken, other = Mock(**{"stop_spreads.return_value": []}), Mock(**{"stop_spreads.return_value": []})
     broken.begin_shutdown.side_effect = RuntimeError("broken")
     monkeypatch.setattr(process_exit, "_clients", [broken, other])
-    monkeypatch.setattr(process_exit, "_stopping_engines", [])
+    monkeypatch.setattr(process_exit, "stopping_engines", [])
     process_exit.shutdown_all()
     assert [name for name, *_ in other.method_calls] == ["stop_spreads", "begin_shutdown", "wait_shutdown"]
     assert "RuntimeError: broken" in caplog.text

@@ -131,7 +131,7 @@ def test_close_returns_and_leaves_the_mark_to_a_thread(cluster, api):
             client.once("x", keep=600, ttl=600)(make_work(cluster, client))()
     cluster.restart(1)
     until(lambda: is_marked(cluster), "the mark is set")
-    until(lambda: client._connection._engine not in process_exit._stopping_engines, "the engine has stopped")
+    until(lambda: client._connection._engine not in process_exit.stopping_engines, "the engine has stopped")
 
 
 @pytest.mark.slow

@@ -5,7 +5,7 @@ import pytest
 from lessor.client.errors import AcquireTimeout
 from lessor.client.sansio.event_loop import LATE_MS, LoopState, classify_loop
 from lessor.client.sansio.extensions.standing_claim import RETRY_MS_MIN, StandingClaim
-from lessor.client.shared.success_mark import SuccessMark
+from lessor.client.shared.marks.success_mark import SuccessMark
 from lessor.client.states import LeaseState, Loss
 from lessor.core.wire.commands import FOREVER, Claim, Release
 from lessor.core.wire.resources import Resource

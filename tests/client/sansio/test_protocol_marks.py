@@ -3,6 +3,7 @@
 import pytest
 
 from lessor.client.errors import AcquireTimeout
+from lessor.client.sansio.endings import MarkingEnding
 from lessor.client.states import Loss
 from lessor.core.wire import causes
 from lessor.core.wire.requests import Notice
@@ -69,7 +70,7 @@ def test_closing_does_not_overtake_the_mark_of_finished_work(releases):  # P15
     client, other = world.client(), world.client()
     lease = finished(world, ask(client, once("e"))).lease
     duplicate = ask(other, once("e", wait_ms=20_000))
-    lease.is_done = True
+    lease.ending = MarkingEnding(is_done=True)
     if releases:
         world.delivery = lambda _: ()
         client.release(lease)
@@ -83,7 +84,7 @@ def test_a_mark_that_times_out_while_the_client_closes_is_sent_again():  # P15
     world = World()
     client = world.client()
     lease = finished(world, ask(client, once("e"))).lease
-    lease.is_done = True
+    lease.ending = MarkingEnding(is_done=True)
     world.delivery = lambda _: ()
     release = client.begin(lambda done: client.protocol.release(lease, on_done=done, deadline_ms=client.now_ms + 100))
     closing = client.close()

@@ -2,8 +2,8 @@
 
 import pytest
 
-from lessor.client.shared.completion import Completion
-from lessor.client.shared.stored_results import encode_result, fetch_result
+from lessor.client.shared.marks.completion import Completion
+from lessor.client.shared.marks.stored_results import encode_result, fetch_result
 from lessor.core import limits
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import ReadResult
@@ -27,7 +27,8 @@ def slow_down(world):
 
 
 def complete(client, lease):
-    completion, lease.is_done = Completion(DAY_MS, encode=encode_result), True
+    completion = Completion(DAY_MS, encode=encode_result)
+    lease.ending, completion.ending.is_done = completion.ending, True
     completion.take_result(lease, LARGEST)
     return client.begin(lambda done: completion.start(client.protocol, on_done=lambda: done(completion)))
 

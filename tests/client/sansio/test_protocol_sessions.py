@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from lessor.client.errors import AcquireTimeout, ClientClosed, ServiceBusy, Unavailable
-from lessor.client.runtime.process_exit import SHUTDOWN_TIMEOUT_MS
+from lessor.client.runtime.retirement import SHUTDOWN_TIMEOUT_MS
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.shared.connection import CLOSE_TIMEOUT_MS
 from lessor.client.states import LeaseState

@@ -3,7 +3,7 @@
 import pytest
 
 from lessor.client.errors import ServiceBusy
-from lessor.client.shared.success_mark import SuccessMark
+from lessor.client.shared.marks.success_mark import SuccessMark
 
 from ...support.fake_service import World, delivered
 from ...support.marks import mark

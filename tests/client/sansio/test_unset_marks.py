@@ -3,8 +3,8 @@
 import pytest
 
 from lessor.client.errors import ClientClosed, ServiceBusy
-from lessor.client.shared.completion import Completion
-from lessor.client.shared.stored_results import encode_result
+from lessor.client.shared.marks.completion import Completion
+from lessor.client.shared.marks.stored_results import encode_result
 from lessor.client.states import Loss
 
 from ...support.fake_service import World, delivered
@@ -20,7 +20,8 @@ def cut(world):
 
 
 def complete(client, lease, encode=None):
-    completion, lease.is_done = Completion(DAY_MS, encode=encode), True
+    completion = Completion(DAY_MS, encode=encode)
+    lease.ending, completion.ending.is_done = completion.ending, True
     completion.take_result(lease, "result")
     return client.begin(lambda done: completion.start(client.protocol, on_done=lambda: done(completion)))
 

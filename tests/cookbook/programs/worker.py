@@ -290,7 +290,7 @@ def note_lost_leases():
 
     def release(leases, lease, *, on_done, original=held_leases.HeldLeases.release, **options):
         def done(result):
-            if lease.is_done and not isinstance(result, Released | Completed):  # the service failed at the end
+            if lease.ending.is_done and not isinstance(result, Released | Completed):  # the service failed at the end
                 shop.note("lost")
             on_done(result)
 

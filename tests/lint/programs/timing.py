@@ -21,7 +21,7 @@ def measure():
     timeouts["command"] = build_parser("ls").commands["ls"].default_options().request_timeout
     delays = [acquire.FIRST_WARNING_MS / 1000, polling.PROGRESS_INTERVAL_S]
     warning = logging.makeLogRecord({"msg": "waiting for the lock service at h1"})
-    return {"timeouts": timeouts, "progress": delays, "warns": bool(progress_log.log.filter(warning))}
+    return {"timeouts": timeouts, "progress": delays, "warns": bool(progress_log.lock_log.filter(warning))}
 
 
 if __name__ == "__main__":

@@ -3,9 +3,10 @@
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+from lessor.client.sansio.endings import MarkingEnding
 from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseTerms
-from lessor.client.shared import stored_results
-from lessor.client.shared.periods import Period, find_period
+from lessor.client.shared.marks import stored_results
+from lessor.client.shared.marks.periods import Period, find_period
 from lessor.core import limits
 from lessor.core.wire import causes
 from lessor.core.wire.commands import (
@@ -192,14 +193,14 @@ class MarkApplication(Application):
         """Finish the work of a `once` lease. Its release comes later, so that a loss or a close can come first."""
         if lease.is_released:
             return  # the work has failed
-        op.succeeded_us, lease.is_done = self.world.now_us, True
+        op.succeeded_us = self.world.now_us
         protocol = self.client.protocol
-        lease.fingerprint, lease.result = choose_fingerprint(op), choose_result(op)
+        ending = lease.ending = MarkingEnding(choose_fingerprint(op), choose_result(op), is_done=True)
         self._later(self.world.options.hold_ms, self._replay, op.name)  # real duplicates are too rare
 
         def mark_late(outcome: Any) -> None:
-            if isinstance(outcome, NotHeld) and lease.result:
-                mark = CompleteLate(NAMESPACE, lease.path, op.holder, MARKS_MS[1], lease.fingerprint, lease.result)
+            if isinstance(outcome, NotHeld) and ending.result:
+                mark = CompleteLate(NAMESPACE, lease.path, op.holder, MARKS_MS[1], ending.fingerprint, ending.result)
                 protocol.call(mark, on_done=lambda _: None, deadline_ms=self._deadline())
 
         if lease.has_ended:

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
-from lessor.client.shared.periods import Period, find_period
+from lessor.client.shared.marks.periods import Period, find_period
 from lessor.client.views import to_lease_view
 from lessor.core.wire.commands import Claim, Describe
 from lessor.core.wire.resources import Resource

@@ -5,7 +5,7 @@ from dataclasses import replace
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
-from lessor.client.shared.periods import Period
+from lessor.client.shared.marks.periods import Period
 from lessor.client.shared.refusals import Refusals
 from lessor.core import limits
 from lessor.core.wire.commands import FOREVER, AdjustPermit, Claim, ClaimRequest

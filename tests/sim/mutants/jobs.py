@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from lessor.client.shared.periods import Period
+from lessor.client.shared.marks.periods import Period
 
 from ..marks.checkers import OncePerPeriod
 from ..marks.jobs import EarlyCalls

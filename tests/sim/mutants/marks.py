@@ -7,7 +7,8 @@ from unittest import mock
 
 from lessor.client.sansio import records
 from lessor.client.sansio.acquire import AcquireTable
-from lessor.client.shared import periods
+from lessor.client.sansio.endings import MarkingEnding
+from lessor.client.shared.marks import periods
 from lessor.client.states import Loss
 from lessor.core import limits
 from lessor.core.state import restore
@@ -206,12 +207,12 @@ def _duplicate_waits(*_: Any) -> None:
 
 @_wraps(records.LeaseRecord, "make_release", "failed work is marked as done", DoneOnce)
 def _failure_marked(make_release: Around, self: records.LeaseRecord) -> Release:
-    return make_release(replace(self, is_done=True))
+    return make_release(replace(self, ending=MarkingEnding(self.ending.fingerprint, self.ending.result, is_done=True)))
 
 
 @_wraps(records.LeaseRecord, "make_release", "finished work is released without its mark", DoneOnce)
 def _success_unmarked(make_release: Around, self: records.LeaseRecord) -> Release:
-    return make_release(replace(self, is_done=False))
+    return make_release(replace(self, ending=MarkingEnding()))
 
 
 @_wraps(periods.Period, "mark_ms", "a period's mark does not allow for clocks that are behind", OncePerPeriod)

@@ -4,7 +4,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from lessor.client.sansio.records import LeaseRecord
-from lessor.client.shared import stored_results
+from lessor.client.shared.marks import stored_results
 from lessor.core.state.commands.mark_results import MarkResults
 from lessor.core.state.commands.releases import Releases
 from lessor.core.state.context import failed

@@ -62,7 +62,7 @@ ADJUSTMENTS = {
     "timeouts": {
         "lessor.client.aio.lease_client": _raise_client_timeout,
         "lessor.client.sync.lease_client": _raise_client_timeout,
-        "lessor.client.shared.configuration": _raise_client_timeout,
+        "lessor.client.shared.settings.configuration": _raise_client_timeout,
         "lessor.client.sansio.extensions.deaths": _set("FIRST_SCAN_MS_MAX", 1000 * PATIENCE_S),
         "lessor.cli.parser": _raise_command_timeout,
         "lessor.actors.node": _set("STOP_TIMEOUT_S", PATIENCE_S),

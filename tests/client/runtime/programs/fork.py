@@ -6,7 +6,7 @@ import sys
 
 import lessor
 
-logging.getLogger("lessor.client.shared.loss_log").disabled = True  # it loses leases on purpose
+logging.getLogger("lessor.client.lock").disabled = True  # it loses leases on purpose
 client = lessor.connect(sys.argv[1], sys.argv[2])
 lease = client.acquire("x", ttl=60)
 seen = []

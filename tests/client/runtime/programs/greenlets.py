@@ -34,7 +34,7 @@ else:
 
 import lessor  # noqa: E402 - the order is what the modes differ in
 
-logging.getLogger("lessor.client.shared.loss_log").disabled = True  # it loses leases on purpose
+logging.getLogger("lessor.client.lock").disabled = True  # it loses leases on purpose
 client = lessor.connect(namespace=MODE)
 
 

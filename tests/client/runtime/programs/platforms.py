@@ -34,7 +34,7 @@ sys.platform = PLATFORM
 import lessor  # noqa: E402 - it must see the other platform
 from lessor.client import clock  # noqa: E402
 
-logging.getLogger("lessor.client.shared.loss_log").disabled = True  # it loses leases on purpose
+logging.getLogger("lessor.client.lock").disabled = True  # it loses leases on purpose
 readings = set()
 while len(readings) < 200:
     readings.add(clock.now_ms())

@@ -23,7 +23,7 @@ from ....support.waiting import until
 def losses(caplog):
     """Return a function that lists the warnings about lost leases."""
     return lambda: [
-        text for name, level, text in caplog.record_tuples if (name, level) == (loss_log.log.name, logging.WARNING)
+        text for name, level, text in caplog.record_tuples if (name, level) == (loss_log.lock_log.name, logging.WARNING)
     ]
 
 

@@ -273,7 +273,7 @@ def test_a_handler_that_raises_exits_or_returns_is_logged_and_restarted(client, 
 
     client.spread("feeds", ["a"], follow, settle=0, ttl=HOUR, until=done)
     assert tokens == [(tokens[0][0], "the caller's")] * 4
-    records = [record for record in caplog.records if record.name == "lessor.client.spread"]
+    records = [record for record in caplog.records if record.name == "lessor.client"]
     assert [record.exc_info and record.exc_info[0] for record in records] == [ValueError, SystemExit, None]
     assert all("shard 'a'" in record.message for record in records)
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final
 
-from ...platforms.modules import get_loaded
+from ....platforms.modules import get_loaded
 
 
 def _list_endpoints(router: Any) -> list[object]:

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
-from .waiting import Wait
+from ..waiting import Wait
 
 
 class UnusedMarks:

@@ -7,9 +7,9 @@ import datetime as dt
 import re
 from typing import Final
 
-from ...core import limits
-from ...core.value import frozen
-from ..runtime.process import register_fork_hook
+from ....core import limits
+from ....core.value import frozen
+from ...runtime.process import register_fork_hook
 
 _UNITS_MS: Final = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
 _EPOCH: Final = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)

@@ -7,12 +7,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from ...core.errors import LessorError
-from ...core.text import format_name
-from ..runtime.engine_log import log_from_engine
-from ..sansio.protocol import Protocol
-from ..sansio.records import LeaseRecord
-from .once import log
+from ....core.errors import LessorError
+from ....core.text import format_name
+from ...logs import log
+from ...runtime.engine_log import log_from_engine
+from ...sansio.protocol import Protocol
+from ...sansio.records import LeaseRecord
 
 RETRY_MS: Final = 250
 """How soon a mark is sent again if the service was too busy for it."""

@@ -8,22 +8,22 @@ from functools import lru_cache
 from random import Random
 from typing import Any, Final, Self, TypedDict
 
-from ...core import limits
-from ...core.value import frozen
-from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, OpenSession
-from ...core.wire.labels import add_label
-from ...core.wire.resources import Resource
-from ...core.wire.validation import check_flag, check_operation
-from ...platforms.event_loops import make_absolute
-from ...transport.local.endpoint import find_directory, parse_endpoints, pin_directory
-from ..durations import Duration, to_milliseconds
-from ..errors import BadRequest
-from ..normalization import normalize
-from ..sansio.protocol import Protocol
-from ..sansio.session import parse_session_ticket
+from ....core import limits
+from ....core.value import frozen
+from ....core.wire.commands import DEFAULT_NAMESPACE, Claim, OpenSession
+from ....core.wire.labels import add_label
+from ....core.wire.resources import Resource
+from ....core.wire.validation import check_flag, check_operation
+from ....platforms.event_loops import make_absolute
+from ....transport.local.endpoint import find_directory, parse_endpoints, pin_directory
+from ... import frameworks
+from ...durations import Duration, to_milliseconds
+from ...errors import BadRequest
+from ...normalization import normalize
+from ...sansio.protocol import Protocol
+from ...sansio.session import parse_session_ticket
 from .credentials import KeyFile, find_key, load_credentials
-from .frameworks import find_django
-from .settings import ENDPOINTS_HINT, ENDPOINTS_VARIABLE, Settings, keep_only_path, locate, warn_about_variables
+from .location import ENDPOINTS_HINT, ENDPOINTS_VARIABLE, Settings, keep_only_path, locate, warn_about_variables
 
 
 class _ImplicitNamespace(str):
@@ -92,7 +92,7 @@ class ClientConfig:
         auto_ping: bool = True,
     ) -> None:
         warn_about_variables()
-        if (django := find_django()) is not None:
+        if (django := frameworks.checks.find_django()) is not None:
             django.check_settings()
         text = None if endpoints is None else join_endpoints(endpoints)
         self.location = location = locate(text, namespace, has_namespace=namespace is not IMPLICIT_NAMESPACE)

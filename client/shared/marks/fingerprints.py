@@ -11,7 +11,7 @@ from decimal import Decimal
 from enum import Enum
 from uuid import UUID
 
-from ..errors import BadRequest
+from ...errors import BadRequest
 
 
 def hash_fingerprint(value: object) -> bytes:

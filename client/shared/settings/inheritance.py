@@ -8,7 +8,7 @@ other purpose. An environment variable would reach unrelated programs, and miss 
 from multiprocessing import process
 from typing import Any
 
-from .settings import export_settings, inherit_settings
+from .location import export_settings, inherit_settings
 
 
 class _Inheritance:

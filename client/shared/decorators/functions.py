@@ -11,12 +11,12 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncContextDecorator, ContextDecorator
 from typing import Final
 
-from ...core.text import format_name
-from ...platforms.modules import get_loaded
-from ...platforms.signatures import read_signature
-from ..errors import BadRequest
-from ..warnings import warn_caller
-from .callbacks import import_traceback_modules
+from ....core.text import format_name
+from ....platforms.modules import get_loaded
+from ....platforms.signatures import read_signature
+from ...errors import BadRequest
+from ...warnings import warn_caller
+from ..callbacks import import_traceback_modules
 lazy from .name_function import NameFunction
 lazy from .registries import find_registry
 
@@ -198,6 +198,21 @@ def ensure_finished[T](function: Callable[..., object], result: T) -> T:
         f"{_get_name(function)} returned a {type(result).__name__}, whose body would run after the lease is released; "
         f"{_COROUTINE_ADVICE if inspect.iscoroutine(result) else advice}"
     )
+
+
+def ensure_done[T](function: Callable[..., object], result: T) -> T:
+    """Like `ensure_finished`, but stricter. A lock may guard only the start of some work; a mark says it succeeded."""
+    if isinstance(result, BaseException):  # as from Celery's `retry(throw=False)`
+        raise BadRequest(
+            f"a function under once or until_success returned a {type(result).__name__}, so it is not marked as done; "
+            "raise it instead"
+        )
+    if isinstance(result, map | filter) or hasattr(type(result), "add_done_callback"):
+        raise BadRequest(
+            f"a function under once or until_success returned a {type(result).__name__}, whose work may yet fail, so "
+            "it is not marked as done; wait for it or consume it inside the function"
+        )
+    return ensure_finished(function, result)
 
 
 def ensure_started[T](function: Callable[..., object], result: T) -> T:

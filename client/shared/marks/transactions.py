@@ -1,16 +1,11 @@
-"""The claim of `once`, and the check of its work. `completion` marks that work as done."""
+"""Keeps work from being marked as done while a transaction that it has locked is still open."""
 
-import logging
 from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack, suppress
 from contextvars import ContextVar
 from typing import Protocol
 
-from ...core.errors import BadRequest
-from ..errors import LockMisused
-from .functions import ensure_finished
-
-log = logging.getLogger("lessor.client.lock")
+from ...errors import LockMisused
 
 
 class LockedTransaction(Protocol):
@@ -28,21 +23,6 @@ class LockedTransaction(Protocol):
 
 _transactions: ContextVar[dict[LockedTransaction, None]] = ContextVar("lessor_once_transactions")
 """Those of the work in progress, in order. Its threads share them, so copy them before iterating."""
-
-
-def ensure_done[T](function: Callable[..., object], result: T) -> T:
-    """Like `ensure_finished`, but stricter. A lock may guard only the start of some work; a mark says it succeeded."""
-    if isinstance(result, BaseException):  # as from Celery's `retry(throw=False)`
-        raise BadRequest(
-            f"a function under once or until_success returned a {type(result).__name__}, so it is not marked as done; "
-            "raise it instead"
-        )
-    if isinstance(result, map | filter) or hasattr(type(result), "add_done_callback"):
-        raise BadRequest(
-            f"a function under once or until_success returned a {type(result).__name__}, whose work may yet fail, so "
-            "it is not marked as done; wait for it or consume it inside the function"
-        )
-    return ensure_finished(function, result)
 
 
 def report_transaction(describe: Callable[[], LockedTransaction]) -> None:

@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import PurePath
 from typing import Any, Final
 
-from ...core import limits
+from ....core import limits
 
 _MAIN_MODULES: Final = ("__main__", "__mp_main__")
 

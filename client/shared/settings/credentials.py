@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from ...transport.security.keys import (
+from ....transport.security.keys import (
     SECRET_FILE_VARIABLE,
     SECRET_VARIABLE,
     Credentials,
@@ -12,10 +12,10 @@ from ...transport.security.keys import (
     read_client_credentials,
     redact,
 )
-from ..errors import BadRequest
-from ..normalization import normalize
-from .settings import KEY_VARIABLE, WITHHELD_KEY
-lazy from ...transport.security.secret import OPERATOR, find_secret
+from ...errors import BadRequest
+from ...normalization import normalize
+from .location import KEY_VARIABLE, WITHHELD_KEY
+lazy from ....transport.security.secret import OPERATOR, find_secret
 
 type KeyFile = str | os.PathLike[str] | None
 

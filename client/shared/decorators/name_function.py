@@ -1,19 +1,16 @@
 """Computes a lock's name, or another value, from the arguments of the function that the lock decorates."""
 
-import logging
 from collections.abc import Callable
 from functools import partial
 from inspect import BoundArguments, Parameter, Signature
 from types import MethodType
 from typing import Any, Final
 
-from ...platforms.signatures import read_signature
-from ..errors import BadRequest
-from ..warnings import is_first_warning
+from ....platforms.signatures import read_signature
+from ...errors import BadRequest
+from ...logs import log
+from ...warnings import is_first_warning
 from .forwarding import Forwarding, get_forwarding
-
-log = logging.getLogger("lessor.client.lock")
-
 
 _VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 _POSITIONAL: Final = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)

@@ -8,7 +8,7 @@ from sqlalchemy import Connection
 from sqlalchemy.orm import Session
 from sqlalchemy.util import greenlet_spawn
 
-from ..client.aio.task_id import current_task
+from ...client.aio.task_id import current_task
 
 
 class Locks(Protocol):

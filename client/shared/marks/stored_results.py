@@ -9,13 +9,13 @@ import math
 from dataclasses import replace
 from typing import Any, Final
 
-from ...core import limits
-from ...core.text import format_name
-from ...core.wire.commands import ReadResult
-from ...core.wire.results import StoredResult
-from ..errors import ResultNotStored
-from ..sansio.calls import ResultCallback, ResultOrError
-from ..sansio.protocol import Protocol
+from ....core import limits
+from ....core.text import format_name
+from ....core.wire.commands import ReadResult
+from ....core.wire.results import StoredResult
+from ...errors import ResultNotStored
+from ...sansio.calls import ResultCallback, ResultOrError
+from ...sansio.protocol import Protocol
 from .origins import may_be_same_function
 
 _BYTES, _JSON, _ORIGIN = b"b", b"j", b"f"

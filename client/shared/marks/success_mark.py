@@ -2,10 +2,11 @@
 
 from collections.abc import Callable
 
-from ...core.wire.commands import Claim
-from ..sansio.protocol import Protocol
-from ..sansio.records import LeaseRecord
-from ..sansio.session import RETRYABLE
+from ....core.wire.commands import Claim
+from ...sansio.endings import PostponedEnding
+from ...sansio.protocol import Protocol
+from ...sansio.records import LeaseRecord
+from ...sansio.session import RETRYABLE
 from .due_mark import RETRY_MS, DueMark
 
 
@@ -20,9 +21,9 @@ class SuccessMark(DueMark):
         self._claim = claim
 
     def start(self, protocol: Protocol, *, on_done: Callable[[], None]) -> None:
+        self._record.ending = PostponedEnding()
         super().start(protocol, on_done=on_done)
         self._useful_until_ms = protocol.now_ms + self._claim.mark_ms
-        self._record.postpones_release = True
         self._send()
 
     def _send(self) -> None:

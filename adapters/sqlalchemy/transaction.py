@@ -1,4 +1,4 @@
-"""Locks that last as long as a SQLAlchemy transaction. Requires SQLAlchemy 2."""
+"""`lock_transaction`, which ties a lease to a transaction, and fences that transaction with its token."""
 
 import weakref
 from collections.abc import Callable, Coroutine
@@ -8,62 +8,49 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, cast, overload
 
 from sqlalchemy import (
-    VARBINARY,
-    BigInteger,
-    Column,
     Connection,
     Dialect,
     Engine,
-    Index,
-    MetaData,
-    Table,
-    Text,
     __version__,
     event,
-    literal_column,
     text,
 )
 from sqlalchemy.engine import RootTransaction, TwoPhaseTransaction
 from sqlalchemy.orm import Session, SessionTransaction, scoped_session
 from sqlalchemy.util import await_only
 
-from ..client.aio import default_client as aio_default_client
-from ..client.aio.lease import Lease as AsyncLease
-from ..client.aio.task_id import current_task_id
-from ..client.durations import Duration
-from ..client.errors import BadRequest, LockMisused
-from ..client.resources import ResourceSpec
-from ..client.runtime.process import Finalizer
-from ..client.runtime.with_statement import Caller
-from ..client.shared import task_leases
-from ..client.shared.lease import BaseLease, was_released
-from ..client.shared.once import report_transaction
-from ..client.sync import default_client
-from ..client.sync.lease import Lease
-from ..client.sync.task_id import current_task_id as current_thread_id
-from ..core import limits
-from ..core.text import format_name
-from ..core.wire.resources import Resource
-from ..fencing import NoTransaction
-from ..fencing.connections import connections_of, find_sessions, unsupported_sqlalchemy
-from ..fencing.driver_errors import translate_contention
-from ..fencing.gate import NAME_BYTES_MAX
-from ..fencing.paths import INDEX, PathGuard
-from ..fencing.sql import TABLE
-from ..platforms.native import is_threading_patched
-from .borrowed_leases import advising_to_borrow, ever_borrowed
-from .fences import Fences, make_guard
-from .self_waits import OpenTransaction
-from .sqlalchemy_once import WorkTransaction
-from .sqlalchemy_pooler import detect_pooler, reserve_server
-from .sqlalchemy_tables import declared_schemas, find_tables
-from .transactions import TransactionLeases, exclusive_resources
+from ...client.aio import default_client as aio_default_client
+from ...client.aio.lease import Lease as AsyncLease
+from ...client.aio.task_id import current_task_id
+from ...client.durations import Duration
+from ...client.errors import BadRequest, LockMisused
+from ...client.resources import ResourceSpec
+from ...client.runtime.process import Finalizer
+from ...client.runtime.with_statement import Caller
+from ...client.shared import task_leases
+from ...client.shared.lease import BaseLease, was_released
+from ...client.shared.marks.transactions import report_transaction
+from ...client.sync import default_client
+from ...client.sync.lease import Lease
+from ...client.sync.task_id import current_task_id as current_thread_id
+from ...core import limits
+from ...core.text import format_name
+from ...core.wire.resources import Resource
+from ...fencing import NoTransaction
+from ...fencing.connections import connections_of, find_sessions, unsupported_sqlalchemy
+from ...fencing.driver_errors import translate_contention
+from ...fencing.paths import PathGuard
+from ...platforms.native import is_threading_patched
+from ..borrowed_leases import advising_to_borrow, ever_borrowed
+from ..fences import Fences, make_guard
+from ..self_waits import OpenTransaction
+from ..transactions import TransactionLeases, exclusive_resources
+from .once import WorkTransaction
+from .pooler import detect_pooler, reserve_server
+from .tables import find_tables
 
 if TYPE_CHECKING:  # they require greenlet, and `help` on this module would run a lazy import
     from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession, async_scoped_session
-
-__all__ = ["fence_table", "lock_transaction", "prune"]
-
 
 _SETUP: Final = "add lessor.adapters.sqlalchemy.fence_table(metadata) to your schema, and create or migrate it"
 _IS_VERSION_2_0: Final = __version__.startswith("2.0.")
@@ -77,37 +64,6 @@ _outlasting: Final[weakref.WeakSet[BaseLease]] = weakref.WeakSet()
 
 _parse_statement: Final = lru_cache(maxsize=256)(text)
 """A guard repeats a few long statements, which `text` would otherwise scan for parameters each time."""
-
-
-def fence_table(metadata: MetaData) -> Table:
-    """Add the fence table to `metadata`, so that `create_all` and Alembic create it along with your own tables.
-
-    The table follows `MetaData(schema=...)` and `schema_translate_map`. Each engine looks it up once, and uses every
-    one that it finds there or in the default schema.
-    """
-    name_type = Text().with_variant(VARBINARY(NAME_BYTES_MAX), "mysql", "mariadb")
-    declared_schemas.add(metadata.schema)
-    # A migration builds a Table object of its own, which only a listener on the class can see.
-    if not event.contains(Table, "after_create", _complete_table):
-        event.listen(Table, "after_create", _complete_table)
-    key = f"{metadata.schema}.{TABLE}" if metadata.schema else TABLE
-    if key in metadata.tables:
-        return metadata.tables[key]
-    return Table(
-        TABLE,
-        metadata,
-        Column("name", name_type, primary_key=True),
-        Column("token", BigInteger, nullable=False),
-        Index(INDEX, "name", postgresql_ops={"name": "text_pattern_ops"}),
-    )
-
-
-def _complete_table(table: Table, connection: Connection, **_: object) -> None:
-    """Add what Alembic cannot express in a generated migration."""
-    if table.name != TABLE:
-        return
-    # The floor row, which the first transactions would otherwise compete to add.
-    connection.execute(table.insert().inline().values(name=literal_column("''"), token=literal_column("0")))
 
 
 @overload

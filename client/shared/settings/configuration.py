@@ -3,17 +3,17 @@
 from collections.abc import Sequence
 from os import PathLike
 
-from ...core import limits
-from ...core.endpoints import DEFAULT_ENDPOINTS, split_url
-from ...core.wire.commands import DEFAULT_NAMESPACE
-from ...core.wire.validation import check_flag
-from ..durations import Duration
-from ..normalization import normalize
-from .client import ClientConfig, SessionOptions, join_endpoints
+from ....core import limits
+from ....core.endpoints import DEFAULT_ENDPOINTS, split_url
+from ....core.wire.commands import DEFAULT_NAMESPACE
+from ....core.wire.validation import check_flag
+from ...durations import Duration
+from ...normalization import normalize
+from ..telemetry import set_enabled
+from .client_config import ClientConfig, SessionOptions, join_endpoints
 from .credentials import KeyFile, find_key
 from .inheritance import pass_settings_to_workers
-from .settings import Settings, find_namespace_for, refuse_moving_clients, store_settings
-from .telemetry import set_enabled
+from .location import Settings, find_namespace_for, refuse_moving_clients, store_settings
 
 
 def configure(

@@ -3,9 +3,24 @@
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from sqlalchemy import Connection, Dialect, inspect
+from sqlalchemy import (
+    VARBINARY,
+    BigInteger,
+    Column,
+    Connection,
+    Dialect,
+    Index,
+    MetaData,
+    Table,
+    Text,
+    event,
+    inspect,
+    literal_column,
+)
 
-from ..fencing.sql import TABLE
+from ...fencing.gate import NAME_BYTES_MAX
+from ...fencing.paths import INDEX
+from ...fencing.sql import TABLE
 
 declared_schemas: Final[set[str | None]] = {None}
 """The schemas in which `fence_table` has put the table. A connection does not know which metadata describes it."""
@@ -43,3 +58,34 @@ def _qualify(connection: Connection, schema: str) -> str:
     if quoted.count("%") > schema.count("%"):
         quoted = quoted.replace("%%", "%")  # `text` escapes them too
     return quoted.replace(":", r"\:") + f".{TABLE}"
+
+
+def fence_table(metadata: MetaData) -> Table:
+    """Add the fence table to `metadata`, so that `create_all` and Alembic create it along with your own tables.
+
+    The table follows `MetaData(schema=...)` and `schema_translate_map`. Each engine looks it up once, and uses every
+    one that it finds there or in the default schema.
+    """
+    name_type = Text().with_variant(VARBINARY(NAME_BYTES_MAX), "mysql", "mariadb")
+    declared_schemas.add(metadata.schema)
+    # A migration builds a Table object of its own, which only a listener on the class can see.
+    if not event.contains(Table, "after_create", _complete_table):
+        event.listen(Table, "after_create", _complete_table)
+    key = f"{metadata.schema}.{TABLE}" if metadata.schema else TABLE
+    if key in metadata.tables:
+        return metadata.tables[key]
+    return Table(
+        TABLE,
+        metadata,
+        Column("name", name_type, primary_key=True),
+        Column("token", BigInteger, nullable=False),
+        Index(INDEX, "name", postgresql_ops={"name": "text_pattern_ops"}),
+    )
+
+
+def _complete_table(table: Table, connection: Connection, **_: object) -> None:
+    """Add what Alembic cannot express in a generated migration."""
+    if table.name != TABLE:
+        return
+    # The floor row, which the first transactions would otherwise compete to add.
+    connection.execute(table.insert().inline().values(name=literal_column("''"), token=literal_column("0")))

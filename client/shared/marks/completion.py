@@ -4,12 +4,13 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from ...core.wire.commands import FOREVER, CompleteLate
-from ...core.wire.reasons import format_reason
-from ...core.wire.results import Completed, Denied, Released, Renewed
-from ..sansio.protocol import Protocol
-from ..sansio.records import LeaseRecord
-from ..sansio.session import RETRYABLE
+from ....core.wire.commands import FOREVER, CompleteLate
+from ....core.wire.reasons import format_reason
+from ....core.wire.results import Completed, Denied, Released, Renewed
+from ...sansio.endings import MarkingEnding
+from ...sansio.protocol import Protocol
+from ...sansio.records import LeaseRecord
+from ...sansio.session import RETRYABLE
 from .due_mark import RETRY_MS, DueMark
 
 
@@ -18,7 +19,7 @@ class Completion(DueMark):
 
     def __init__(self, keep_ms: int, fingerprint: bytes = b"", encode: Callable[[object], bytes] | None = None) -> None:
         super().__init__()
-        self.fingerprint = fingerprint
+        self.ending = MarkingEnding(fingerprint)
         self.result_problem = ""  # why the result is not stored, in words that are the same for every call
         self._keep_ms = keep_ms
         self._encode = encode
@@ -29,7 +30,7 @@ class Completion(DueMark):
         self._record = record
         if self._encode is not None:
             try:
-                record.result = self._encode(result)
+                self.ending.result = self._encode(result)
             except Exception as error:  # noqa: BLE001 - the work has succeeded, so the call must too
                 self._drop_result(str(error) or type(error).__name__)
 
@@ -42,7 +43,7 @@ class Completion(DueMark):
 
     def _release(self, lease: LeaseRecord) -> None:
         """A result may have to queue behind other data, and the lease must not expire meanwhile."""
-        protocol, is_renewing = self._protocol, bool(lease.result and lease.ttl_ms and not lease.has_ended)
+        protocol, is_renewing = self._protocol, bool(self.ending.result and lease.ttl_ms and not lease.has_ended)
 
         def renew() -> None:
             if is_renewing:
@@ -72,8 +73,8 @@ class Completion(DueMark):
         protocol.release(lease, on_done=done)
 
     def _make_late_mark(self) -> CompleteLate:
-        lease = self._record
-        return CompleteLate(lease.namespace, lease.path, lease.holder, self._keep_ms, lease.fingerprint, lease.result)
+        lease, ending = self._record, self.ending
+        return CompleteLate(lease.namespace, lease.path, lease.holder, self._keep_ms, ending.fingerprint, ending.result)
 
     def _mark_late(self) -> None:
         mark = self._make_late_mark()
@@ -91,7 +92,7 @@ class Completion(DueMark):
 
     def _on_turn(self, result: object) -> None:
         if isinstance(result, LeaseRecord):
-            result.is_done, result.fingerprint, result.result = True, self._record.fingerprint, self._record.result
+            result.ending = MarkingEnding(self.ending.fingerprint, self.ending.result, is_done=True)
             self._release(result)
         else:
             self._finish(result)

@@ -1,7 +1,6 @@
 """Says where the locks are. One rule serves every client: its argument, then `configure`, then the environment."""
 
 import gc
-import logging
 import os
 import re
 import weakref
@@ -11,14 +10,15 @@ from dataclasses import field, replace
 from functools import lru_cache
 from typing import Any, Final, Protocol
 
-from ...core.endpoints import check_url_is_complete, split_url
-from ...core.errors import BadRequest
-from ...core.value import frozen
-from ...core.variables import describe_unknown, find_unknown
-from ...core.wire.commands import DEFAULT_NAMESPACE
-from ...transport.local.endpoint import PREFIX, find_directory, parse_endpoints, pin_directory
-from ...transport.security.keys import is_key_text
-from ..warnings import is_first_warning
+from ....core.endpoints import check_url_is_complete, split_url
+from ....core.errors import BadRequest
+from ....core.value import frozen
+from ....core.variables import describe_unknown, find_unknown
+from ....core.wire.commands import DEFAULT_NAMESPACE
+from ....transport.local.endpoint import PREFIX, find_directory, parse_endpoints, pin_directory
+from ....transport.security.keys import is_key_text
+from ...logs import log
+from ...warnings import is_first_warning
 
 ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
 """The environment variable that names the nodes and, in a URL, the namespace."""
@@ -36,8 +36,6 @@ KEY_VARIABLE: Final = "LESSOR_KEY"
 
 WITHHELD_KEY: Final = "lessor-key:withheld"
 """Stands for a key that was not sent. The receiver needs one of its own, since the secret would give it more rights."""
-
-log = logging.getLogger("lessor.client.shared.client")
 
 
 @frozen

@@ -1,0 +1,43 @@
+"""The checks that the client makes even without an adapter. They never load a framework that the program has not."""
+
+import sys
+from typing import Any
+
+from ..client.frameworks import DjangoChecks
+from ..platforms.modules import get_loaded
+lazy from .django import checks as django_checks
+
+
+def find_django() -> DjangoChecks | None:
+    if "django.db" not in sys.modules:
+        return None
+    settings = get_loaded("django.conf", "settings")
+    return django_checks if settings is not None and settings.configured else None
+
+
+def is_session_in_begin(value: Any) -> bool:
+    """Return whether a value is a SQLAlchemy session, or a proxy for one, inside `begin()` or `begin_nested()`.
+
+    A transaction that a query has begun does not count, because whoever gets the session may commit it.
+    """
+    if "sqlalchemy.orm" not in sys.modules:
+        return False
+    if _is_instance(value, "sqlalchemy.orm", "scoped_session") or _is_instance(
+        value, "sqlalchemy.ext.asyncio", "async_scoped_session"
+    ):
+        try:
+            value = value.registry() if value.registry.has() else None
+        except Exception:  # noqa: BLE001 - its scope has not begun, which each `scopefunc` reports in its own way
+            return False
+    if _is_instance(value, "sqlalchemy.ext.asyncio", "AsyncSession"):
+        value = value.sync_session
+    if not _is_instance(value, "sqlalchemy.orm", "Session") or not hasattr(value, "get_transaction"):
+        return False
+    transaction = value.get_nested_transaction() or value.get_transaction()
+    origin = getattr(transaction, "origin", None)  # SQLAlchemy 1 does not say
+    return origin is not None and origin.name != "AUTOBEGIN" and bool(transaction.is_active)
+
+
+def _is_instance(value: object, module: str, name: str) -> bool:
+    """Unlike `isinstance`, this does not evaluate a lazy object, such as Django's `request.user`."""
+    return issubclass(type(value), get_loaded(module, name, ()))
