@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any, Final, TextIO
 lazy import base64
 
-from ..client.ops.formatting import format_duration as format_duration  # noqa: PLC0414 - re-exported
+from ..client.durations import format_duration as format_duration  # noqa: PLC0414 - re-exported
 from ..client.ops.formatting import pluralize as pluralize  # noqa: PLC0414
 from ..core.errors import BadRequest
 from ..core.text import printable as printable  # noqa: PLC0414

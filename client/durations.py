@@ -1,4 +1,4 @@
-"""Validates durations against the service's limits, and converts them to its milliseconds."""
+"""Validates durations against the service's limits, converts them to its milliseconds, and formats them."""
 
 import datetime as dt
 
@@ -36,3 +36,21 @@ def validate_gap(gap: Duration) -> dt.timedelta:
     if isinstance(gap, dt.timedelta) and gap >= dt.timedelta(0):
         return gap
     return dt.timedelta(milliseconds=to_milliseconds(gap, "the safety gap"))
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration compactly.
+
+    >>> [format_duration(seconds) for seconds in (0.012, 4.2, 75, 3700, 200000)]
+    ['12ms', '4.2s', '1m15s', '1h01m', '2d07h']
+    """
+    if seconds < 1:
+        return f"{seconds * 1000:.0f}ms"
+    if seconds < 60:
+        return f"{seconds:.1f}s"
+    minutes, rest = divmod(int(seconds), 60)
+    hours, minutes = divmod(minutes, 60)
+    days, hours = divmod(hours, 24)
+    if days:
+        return f"{days}d{hours:02}h"
+    return f"{hours}h{minutes:02}m" if hours else f"{minutes}m{rest:02}s"

@@ -11,10 +11,11 @@ from ..names import PATH_HELP, add_name_argument
 from ..options import add_json, get_command_name
 from ..output import print_json_line
 from ..parser import Commands, Parser
-from .lock.acquire import format_names
-from .lock.claim import CHECK_INTERVAL_S, acquire_and_run, add_claim_options, release, resolve_resources
+from .lock.acquire import Acquisition
+from .lock.claim import CHECK_INTERVAL_S, acquire_and_run, add_claim_options, release
 from .lock.messages import report
-from .lock.signals import FORWARDED, SignalReceiver
+from .lock.request import join_names, parse_request
+from .lock.signals import FORWARDED
 
 SUMMARY = "Hold a lease on NAME until Ctrl-C or SIGTERM, then release it immediately."
 NOTES = """
@@ -54,13 +55,13 @@ def register(commands: Commands[Parser]) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    resolve_resources(options)
-    return acquire_and_run(options, lambda lease, signals: _hold(lease, options, signals))
+    return acquire_and_run(options, parse_request(options), _hold)
 
 
-def _hold(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
+def _hold(lease: Lease, acquisition: Acquisition) -> int:
     """Hold the lease until a signal arrives, then release it. If the lease is lost first, report that."""
-    _print_event(lease, options, "granted", _format_grant(lease, options))
+    options, signals = acquisition.options, acquisition.signals
+    _print_event(lease, options, "granted", _format_grant(lease))
     while lease.held:
         received = signals.next(CHECK_INTERVAL_S)
         if received is None or received.number not in FORWARDED:
@@ -70,18 +71,18 @@ def _hold(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) ->
             break
         if not is_answered:
             return exit_codes.UNAVAILABLE
-        _print_event(lease, options, "released", f"released {format_names(options)}")
+        _print_event(lease, options, "released", f"released {join_names(lease.resources)}")
         return exit_codes.OK
-    report(get_command_name(options), f"the lease on {format_names(options)} was lost: {lease.why_lost}")
+    report(get_command_name(options), f"the lease on {join_names(lease.resources)} was lost: {lease.why_lost}")
     if options.json:
         print_json_line(_to_json(lease, "lost", options.ttl))
     return exit_codes.LEASE_LOST
 
 
-def _format_grant(lease: Lease, options: argparse.Namespace) -> str:
+def _format_grant(lease: Lease) -> str:
     suffix = "" if ends_by_max_hold(lease) else ", extended by each renewal"
     deadline = f"{_deadline(lease).astimezone():%Y-%m-%d %H:%M:%S}{suffix}"
-    return f"holding {format_names(options)} with token {lease.token}; deadline: {deadline}"
+    return f"holding {join_names(lease.resources)} with token {lease.token}; deadline: {deadline}"
 
 
 def _print_event(lease: Lease, options: argparse.Namespace, kind: str, text: str) -> None:

@@ -3,13 +3,14 @@
 from typing import Any, Final
 
 from ...core.text import format_name, printable
+from ..durations import format_duration
 from ..sansio.spread.formats import NO_PROGRESS, NO_RETURN, SHARDS_MAX, Failures, Paths, Phase
 from ..sansio.work.job_record import NO_RESULT, JobRun, to_record_path
 from ..sansio.work.jobs import JobStatus
 from ..sansio.work.reading import LimitStatus, Work, get_kind, needs_attention
 from ..sansio.work.spreads import Cause, Owner, SpreadStatus
 from ..sansio.work.states import State
-from .formatting import format_duration, pluralize
+from .formatting import pluralize
 
 TEXT_MAX: Final = 200
 """How many characters of a stored text are shown. A damaged record can have thousands."""

@@ -8,7 +8,7 @@ from html import escape
 from pathlib import Path
 from typing import Final
 
-from ...client.ops.formatting import format_duration
+from ...client.durations import format_duration
 from .checkers.verdict import Verdict
 from .history import filename_in_errors
 from .outages import latencies_by_request, longest_outages, outages_by_fault, percentile

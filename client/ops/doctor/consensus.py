@@ -7,7 +7,7 @@ from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_
 from ....core.endpoints import parse
 from ....core.wire.requests import MemberStatus
 from ....core.wire.versions import BASELINE
-from ..formatting import format_duration
+from ...durations import format_duration
 from .addresses import check_misplaced_nodes, is_cut_off
 from .model import GOOD, Finding, ProbedCluster, format_nodes
 

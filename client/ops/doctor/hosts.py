@@ -6,7 +6,7 @@ from ....core import limits
 from ....core.diagnostics.capacity import format_size
 from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
 from ....transport.local.session_files import SECOND_NODE_REMEDY, SECOND_NODE_RISK
-from ..formatting import format_duration
+from ...durations import format_duration
 from ..status import NodeStatus
 from .model import GOOD, TOKENS, Finding, ProbedCluster
 

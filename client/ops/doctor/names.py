@@ -9,8 +9,9 @@ from typing import Final
 
 from ....core.diagnostics.conditions import WARNING
 from ....core.text import format_command, format_shell_name
+from ...durations import format_duration
 from ..blocks import Block
-from ..formatting import format_duration, pluralize
+from ..formatting import pluralize
 from .model import GOOD, Finding, ProbedCluster
 
 EXAMPLES_MAX: Final = 3

@@ -47,12 +47,20 @@ def describe_exception(error: BaseException) -> str:
 class JobRecorder:
     """Records one run under its lease. If the service fails or refuses, it calls `warn` and does not raise."""
 
-    def __init__(self, client: LeaseClient, lease: Lease, overdue_after_ms: int, warn: Callable[[str], object]) -> None:
+    def __init__(
+        self,
+        client: LeaseClient,
+        lease: Lease,
+        overdue_after_ms: int,
+        warn: Callable[[str], object],
+        job: tuple[str, ...] = (),
+    ) -> None:
         self._client = client
         self._lease = lease
         self._overdue_after_ms = overdue_after_ms
         self._warn = warn
-        self._path = to_record_path(lease.path)
+        self._job = job or lease.path
+        self._path = to_record_path(self._job)
         self._run = JobRun(client.holder, lease.token, max(0, read_wall_ms()))
         self._began_ms = now_ms()
         self._written: tuple[JobRecord, int] | None = None  # the record and its version, once a write is confirmed
@@ -82,7 +90,7 @@ class JobRecorder:
             deadline_ms = now_ms() + round(min(TIMEOUT_MS, 1000 * self._lease.remaining() / 2))
             self._update(run, deadline_ms)
         except LessorError as error:
-            self._warn(f"cannot record the {part} of the job {format_name(self._lease.path)}: {error}")
+            self._warn(f"cannot record the {part} of the job {format_name(self._job)}: {error}")
 
     def _update(self, run: JobRun, deadline_ms: int) -> None:
         known = self._written
@@ -110,11 +118,24 @@ class JobRecorder:
             with suppress(Malformed, UnicodeEncodeError):  # JSON can contain a lone surrogate
                 if len((record := decode_record(register.data)).encode()) <= RECORD_BYTES_MAX:
                     return record, register.version
-            self._warn(f"replacing the damaged record of the job {format_name(self._lease.path)}")
+            self._warn(f"replacing the damaged record of the job {format_name(self._job)}")
         return JobRecord(self._overdue_after_ms, self._run.started_ms), register.version
 
     def _is_own(self, run: JobRun | None) -> bool:
         return run is not None and (run.token, run.started_ms) == (self._run.token, self._run.started_ms)
+
+
+def record_first_failure(
+    client: LeaseClient, job: tuple[str, ...], overdue_after_ms: int, error: str, warn: Callable[[str], object]
+) -> None:
+    """Give a job that cannot start on this host a record, without which it would never become overdue.
+
+    This sets no mark, and locks only the record. A host that can run the job sees that, and waits instead of skipping.
+    """
+    path = to_record_path(job)
+    if not client.read_register(path) and (lease := client.try_acquire(path)):
+        with lease:
+            JobRecorder(client, lease, overdue_after_ms, warn, job).end(error)
 
 
 def _to_timeout(deadline_ms: int) -> float:
