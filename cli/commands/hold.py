@@ -5,6 +5,7 @@ import datetime as dt
 from typing import Any
 
 from ...client.shared.lease import ends_by_max_hold
+from ...client.shared.marks.schedule import parse_schedule
 from ...client.sync.lease import Lease
 from .. import exit_codes
 from ..names import PATH_HELP, add_name_argument
@@ -55,7 +56,7 @@ def register(commands: Commands[Parser]) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    return acquire_and_run(options, parse_request(options), _hold)
+    return acquire_and_run(options, parse_request(options, parse_schedule(options.timeout)), _hold)
 
 
 def _hold(lease: Lease, acquisition: Acquisition) -> int:

@@ -18,9 +18,8 @@ class Request:
     """`pool_count` is how many of the resources `--any` asks for, or 0 for all of them."""
 
     resources: Sequence[Resource]
-    timeout: float | None
+    schedule: Schedule
     pool_count: int = 0
-    schedule: Schedule = Schedule()
 
     def format_names(self) -> str:
         if self.pool_count:
@@ -32,7 +31,7 @@ def join_names(resources: Sequence[Resource]) -> str:
     return ", ".join(format_shell_name(resource.path) for resource in resources)
 
 
-def parse_request(options: argparse.Namespace) -> Request:
+def parse_request(options: argparse.Namespace, schedule: Schedule) -> Request:
     """Reject conflicting options, and return the request for all the NAMEs."""
     if options.read and options.count:
         options.parser.error("--read cannot be used with --count")
@@ -41,10 +40,10 @@ def parse_request(options: argparse.Namespace) -> Request:
     paths = [parse_name(name, options) for name in options.name]
     mode = Mode.READ if options.read else Mode.WRITE
     resources = [units(path, options.count, options.limit) if options.count else Resource(path, mode) for path in paths]
-    return Request(resources, options.timeout)
+    return Request(resources, schedule)
 
 
-def parse_pool_request(options: argparse.Namespace) -> Request:
+def _parse_pool(options: argparse.Namespace, schedule: Schedule) -> Request:
     """Reject the options that conflict with `--any`, and return the request for its pool."""
     for flag, is_set, reason in (
         ("--read", options.read, "the names of a pool are held exclusively"),
@@ -61,16 +60,31 @@ def parse_pool_request(options: argparse.Namespace) -> Request:
         options.parser.error(f"--count must be at most the number of different NAMEs ({size}), got {options.count}")
     if size == 1 and ("," in (name := options.name[0]) or " " in name):
         print_error("lock", f"the pool has only one name, {name!r}; pass each name as a separate argument")
-    return Request(resources, options.timeout, count)
+    return Request(resources, schedule, count)
 
 
-def add_schedule(request: Request, options: argparse.Namespace) -> Request:
-    """Apply `--every`, `--until-success`, `--min-hold` and `--overdue-after`, which `singleton` has too."""
+def parse_job_request(options: argparse.Namespace) -> Request:
+    """Return the request of `lessor lock`, which also has the options of `singleton`."""
+    timeout, every, min_hold, until_success = (
+        options.timeout,
+        options.every,
+        options.min_hold or 0,
+        options.until_success,
+    )
+    if (every is not None or min_hold) and not until_success:
+        timeout = timeout or 0
+    schedule = parse_schedule(
+        timeout, every, min_hold, options.overdue_after, until_success=until_success, spell=_to_flag
+    )
+    if min_hold and not until_success and timeout < min_hold:
+        # Under cron, a short wait for the end of --min-hold would let a host whose clock is behind repeat the job.
+        schedule = replace(schedule, waits_for_min_hold=False)
+    if options.any:
+        return _parse_pool(options, schedule)
+    request = parse_request(options, schedule)
     jobs = list(dict.fromkeys(resource.path for resource in request.resources))
-    every, min_hold, overdue_after = options.every, options.min_hold or 0, options.overdue_after
-    schedule = parse_schedule(every, min_hold, overdue_after, until_success=options.until_success, spell=_to_flag)
     schedule.check_jobs(jobs, _to_flag)
-    if shared := "--read" if options.read else "--count" if options.count and not request.pool_count else "":
+    if shared := "--read" if options.read else "--count" if options.count else "":
         for flag, is_set, reason in (
             ("--until-success", schedule.until_success, "the runs of a period would overlap"),
             ("--overdue-after", schedule.overdue_after_ms, "a shared lease cannot write the job's record"),
@@ -81,12 +95,7 @@ def add_schedule(request: Request, options: argparse.Namespace) -> Request:
         options.parser.error(
             "--overdue-after cannot be used with several NAMEs, because a job has one record; give one"
         )
-    if schedule.until_success or not (schedule.every_ms or schedule.min_hold_ms):
-        return replace(request, schedule=schedule)
-    # Under cron, a short wait for the end of --min-hold would let a host whose clock is behind repeat the job.
-    timeout = request.timeout or 0
-    schedule = replace(schedule, waits_for_min_hold=1000 * timeout >= schedule.min_hold_ms)
-    return replace(request, timeout=timeout, schedule=schedule)
+    return request
 
 
 def _to_flag(option: str) -> str:

@@ -35,7 +35,7 @@ class JobStart:
         self.jobs = list(dict.fromkeys([resource.path for resource in options.resources]))
         self.marks = UnusedMarks(client._connection.run_soon)
         self.period: Period | None = None
-        self.timeout = self._given_timeout = None if options.wait_ms == FOREVER else options.wait_ms / 1000
+        self.timeout = schedule.timeout
         self.denial: AcquireTimeout | None = None
         self._client, self._options, self._schedule = client, options, schedule
         self._leases: list[Lease] = []
@@ -47,7 +47,7 @@ class JobStart:
         the lease, because any step may have waited out an outage. An outage itself raises, and is never a skip.
         """
         client, schedule, called_ms = self._client, self._schedule, markers.read_wall_ms()
-        deadline = Deadline(time.monotonic, self._given_timeout)
+        deadline = Deadline(time.monotonic, schedule.timeout)
         if not schedule.every_ms:
             return await self._wait_for_turn(deadline, prepare)
         self.period, has_run = await markers.choose_period(
@@ -56,12 +56,12 @@ class JobStart:
         if has_run:
             return Start.PERIOD_HAS_RUN
         while True:
-            self.timeout = self.period.limit_wait(self._given_timeout, markers.read_wall_ms())
+            self.timeout = self.period.limit_wait(schedule.timeout, markers.read_wall_ms())
             deadline.limit(self.timeout)
             outcome = await self._wait_for_turn(deadline, prepare)
             if isinstance(outcome, Lease) or not schedule.until_success:
                 return outcome
-            deadline = Deadline(time.monotonic, self._given_timeout)
+            deadline = Deadline(time.monotonic, schedule.timeout)
             if (following := await markers.wait_if_early(client, self.jobs, self.period, called_ms, deadline)) is None:
                 return outcome
             self.period = following

@@ -43,12 +43,14 @@ def cooldown_path(name: Name) -> tuple[str, ...]:
 
 @frozen
 class Schedule:
-    """When a job may start. A time of 0 is not set, so the default is a plain lock.
+    """When a job may start. A time of 0 milliseconds is not set, so with only a timeout, this is a plain lock.
 
     Attributes:
+        timeout: how many seconds a call may wait. None waits forever, or until its period ends.
         waits_for_min_hold: a call's timeout also covers what is left of the last run's `min_hold`.
     """
 
+    timeout: float | None
     every_ms: int = 0
     min_hold_ms: int = 0
     overdue_after_ms: int = 0
@@ -77,11 +79,12 @@ class Schedule:
 
 
 def parse_schedule(
-    every: Duration | None,
-    min_hold: Duration,
-    overdue_after: Duration | None,
+    timeout: Duration | None,
+    every: Duration | None = None,
+    min_hold: Duration = 0,
+    overdue_after: Duration | None = None,
     *,
-    until_success: bool,
+    until_success: bool = False,
     spell: Spell = str,
 ) -> Schedule:
     """Validate the options of a job, or raise BadRequest."""
@@ -111,4 +114,6 @@ def parse_schedule(
                 f"{spell('overdue_after')} must be longer than {spell(option)} ({interval}), or the job would be "
                 f"overdue between two runs; got {got}"
             )
-    return Schedule(every_ms, min_hold_ms, overdue_after_ms, until_success)
+    if timeout is not None:  # a period can be longer than one request may wait
+        timeout = to_milliseconds(timeout, "timeout", 0, limits.TTL_MS_MAX if every_ms else limits.WAIT_MS_MAX) / 1000
+    return Schedule(timeout, every_ms, min_hold_ms, overdue_after_ms, until_success)
