@@ -3,11 +3,6 @@
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from ..client import frameworks as _frameworks
-from . import checks as _checks
-
-_frameworks.checks = _checks
-
 if not TYPE_CHECKING:  # type checkers would accept any attribute of a module that defines `__getattr__`
 
     def __getattr__(name: str) -> object:

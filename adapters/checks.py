@@ -3,8 +3,8 @@
 import sys
 from typing import Any
 
-from ..client.frameworks import DjangoChecks
 from ..platforms.modules import get_loaded
+lazy from ..client.frameworks import DjangoChecks
 lazy from .django import checks as django_checks
 
 

@@ -1,8 +1,10 @@
 """The checks of the frameworks whose transactions can undo a lock's work or outlast its release.
 
-`adapters/checks.py` registers them as lessor is imported, because a program need not have set up an adapter.
+The client only says what it asks. The top package registers `adapters/checks.py` to answer, because a program need not
+have set up an adapter.
 """
 
+import sys
 from collections.abc import Callable
 from itertools import count
 from typing import Any, Final, Protocol
@@ -38,4 +40,4 @@ class Checks(Protocol):
         """Return whether a value is a database session inside a transaction that its caller is going to end."""
 
 
-checks: Checks
+checks: Final[Checks] = sys.modules["lessor"]._checks

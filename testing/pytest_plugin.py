@@ -59,10 +59,8 @@ def _start_cluster(*args: Any, **kwargs: Any) -> "Cluster":
 def _as_default(cluster: "Cluster") -> Iterator[None]:
     """Make `lessor.lock` and everything else that has no explicit client use the cluster, also in workers."""
     from ..client.shared.client_ref import drop_outdated_clients
-    from ..client.shared.settings.inheritance import pass_settings_to_workers
     from ..client.shared.settings.location import use_test_cluster
 
-    pass_settings_to_workers()
     try:
         with use_test_cluster(cluster.endpoints, cluster.key):
             yield

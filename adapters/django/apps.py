@@ -13,6 +13,7 @@ from django.db import connections, router
 from ...client.errors import BadRequest
 from ...client.shared.settings.client_config import join_endpoints
 from ...client.shared.settings.configuration import configure
+from ...client.shared.settings.inheritance import setting_up
 from ...client.shared.settings.location import (
     NAMESPACE_VARIABLE,
     check_agreement,
@@ -32,7 +33,8 @@ class LessorConfig(AppConfig):
 
     def ready(self) -> None:
         if hasattr(settings, "LESSOR"):  # otherwise the project may have called `configure` itself
-            _configure(settings.LESSOR, may_override_url=False)
+            with setting_up():
+                _configure(settings.LESSOR, may_override_url=False)
         setting_changed.connect(_on_setting_changed)
         checks.register(_check_databases)  # not with the database tag, which a plain `check` may skip
         checks.register(_check_servers, checks.Tags.database)

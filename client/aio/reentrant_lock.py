@@ -4,13 +4,13 @@ from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Any, Literal, overload
 
-from ...core.wire.resources import Resource
 from ..durations import Duration
 from ..errors import AcquireTimeout, LockMisused
-from ..resources import Name, format_resources, to_path
+from ..resources import format_resources
 from ..runtime.with_statement import CallSite, WithStatement
 from ..shared import reentry, task_leases
-from ..shared.acquire_options import AcquireOptions, parse_acquire_options
+from ..shared.acquire_options import AcquireOptions
+from ..shared.client_ref import ClientRef
 from ..shared.connection import to_deadline
 from ..shared.decorators.functions import check_placeholders
 from ..shared.holds import Hold
@@ -21,33 +21,12 @@ from .lock import decorate, grant, make_block_error
 from .task_id import current_task_id
 
 
-class ReentrantLock(BaseLock):
-    """A lock that can be acquired again by the task that holds it.
+class NestingLock(BaseLock):
+    """What a `ReentrantLock` does, once its options have been validated."""
 
-    Nested acquisitions return the same lease immediately, and only the outermost release ends it. Reentrancy applies
-    only to acquisitions made through the same object; a block that would wait forever for another one raises
-    LockMisused.
-
-    `timeout` limits the wait of an `async with` statement or a decorated call, which then raises AcquireTimeout. It is
-    also the default for `acquire`. The other options are those of `Client.reentrant_lock`. They apply to the one lease
-    that all levels share, so `max_hold` counts from the outermost acquisition, and `on_lost` runs once.
-
-    >>> async def example(client):
-    ...     lock = client.reentrant_lock("ledger")
-    ...     async with lock as outer, lock as inner:
-    ...         print(inner is outer, inner.held)
-    ...     print(outer.held)
-    >>> run(example)
-    True True
-    False
-    """
-
-    def __init__(self, client: LeaseClient, name: Name, **options: Any) -> None:
+    def __init__(self, client: ClientRef[LeaseClient], options: AcquireOptions[Lease]) -> None:
         super().__init__()
-        self._client = client._ref()
-        self._options: AcquireOptions[Lease] = parse_acquire_options(  # it cannot honor the last two, so they are fixed
-            Resource(to_path(name)), allow_async=True, **options, wait_for_release=True, cancel_on_loss=False
-        )
+        self._client, self._options = client, options
 
     def __repr__(self) -> str:
         return f"<ReentrantLock {format_resources(self._options.resources)}>"

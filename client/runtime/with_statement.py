@@ -14,6 +14,7 @@ import weakref
 from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
+from inspect import CO_NESTED
 from types import CodeType, FrameType, MethodType
 from typing import Any, Final
 
@@ -156,6 +157,14 @@ class ExitDescriptor:
     def __get__(self, instance: object, owner: Any) -> Callable[..., object]:
         bound_exit = partial(owner._exit_statement, statement=WithStatement.begin())
         return bound_exit if instance is None else MethodType(bound_exit, instance)
+
+
+def read_defining_locals(code: CodeType) -> dict[str, Any]:
+    """Return the variables of the nearest caller that defines a nested function with this code, if there is one."""
+    frame = sys._getframe(1) if code.co_flags & CO_NESTED else None
+    while frame is not None and not any(constant is code for constant in frame.f_code.co_consts):
+        frame = frame.f_back
+    return {} if frame is None else dict(frame.f_locals)
 
 
 def count_frames_in(packages: tuple[str, ...]) -> int:

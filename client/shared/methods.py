@@ -2,6 +2,7 @@
 
 import functools
 import inspect
+from annotationlib import Format
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -30,7 +31,7 @@ else:
             return await function(*args, client=self, **kwargs)
 
         result = async_method if inspect.iscoroutinefunction(function) else method
-        signature = inspect.signature(function)  # noqa: TID251 - these annotations are ours, and `help` shows them
+        signature = inspect.signature(function, annotation_format=Format.STRING)  # noqa: TID251 - as `help` does
         own = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
         others = [each for each in signature.parameters.values() if each.name != "client"]
         result.__signature__ = signature.replace(parameters=[own, *others])

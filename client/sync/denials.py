@@ -14,10 +14,16 @@ from ..clock import now_ms
 from ..errors import AcquireTimeout, LessorError, LockMisused, make_acquire_timeout
 from ..resources import format_pool, format_resources
 from ..sansio.causes import NESTING_RULE, describe_relative
+from ..shared import parent_leases
+from ..shared.settings.inheritance import is_repeating_parent
+from ..shared.task_leases import find_blocker
 from .admin import AdminClient
 
 LOOKUP_TIMEOUT_MS = 1_000
 """How long the lookup of a blocker may take. The outcome is already known, and the lookup only adds detail."""
+
+_LOOKUPS_MAX = 64
+"""For how many names of a pool a worker looks for its parent's leases."""
 
 
 def explain_denial(client: AdminClient, claim: Claim | ClaimAny, denial: Denied) -> AcquireTimeout:
@@ -68,6 +74,22 @@ def refuse_skip_below_own_lock(client: AdminClient, path: tuple[str, ...]) -> No
         raise LockMisused(
             f"the job {format_name(path)} can never run, because the `lessor lock` that has started this process holds "
             "its lock; lock the name in only one of the two places"
+        )
+
+
+def refuse_lock_of_parent(client: AdminClient, claim: Claim | ClaimAny) -> None:
+    """Raise LockMisused if a worker that is running a module again asks for a lock that its parent still holds."""
+    if not is_repeating_parent():
+        return
+    held: dict[int, tuple[Resource, ...]] = {}
+    for resource in claim.resources[:_LOOKUPS_MAX]:
+        result = _look_up(client, Describe(client.namespace, resource.path))
+        holders = result.claims if isinstance(result, ClaimPage) else ()
+        held |= {each.token: each.resources for each in holders if str(each.token) in parent_leases.tokens}
+    if blocker := find_blocker([resource for resources in held.values() for resource in resources], claim):
+        raise LockMisused(
+            f"a multiprocessing worker is running the top level of a module again, and asks for a lock, but its parent "
+            f'holds {format_name(blocker.path)}; move that line under `if __name__ == "__main__":`'
         )
 
 

@@ -12,7 +12,7 @@ from typing import Any, Literal, NoReturn, cast, overload
 from ...core.wire.resources import Resource
 from ..durations import Duration
 from ..errors import BadRequest
-from ..resources import Name, ResourceSpec, check_not_lock, flatten_resources, read, write
+from ..resources import Name, ResourceSpec, check_not_lock, flatten_resources, read, to_path, write
 from ..shared.acquire_options import NO_NAME, AcquireOptions, parse_acquire_options, pick_options
 from ..shared.client_ref import ClientRef
 from ..shared.decorators.functions import ensure_finished, prepare_decorator
@@ -20,10 +20,10 @@ from ..shared.methods import as_method
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient, refer_to
 from .lock import Lock
+from .reentrant_lock import NestingLock
 from .try_lock import TryLock, reject_name_function
 lazy from ..shared.pool import parse_pool
 lazy from .pool_lock import PoolLock
-lazy from .reentrant_lock import ReentrantLock
 
 
 class _NamedByArguments:
@@ -121,7 +121,7 @@ def lock[F: Callable[..., Any]](
     >>> with lessor.lock("report", timeout=60) as lease:
     ...     print(lease.held)
     True
-    >>> @lessor.lock(lambda user_id: ("users", user_id), timeout=2)  # one lock for each user
+    >>> @lessor.lock(lambda user_id: ("users", user_id), timeout=60)  # one lock for each user
     ... def charge(user_id, amount):
     ...     return f"charged {amount}"
     >>> print(charge(42, 100))
@@ -250,6 +250,42 @@ def lock_any(
     """
     options: AcquireOptions[Lease] = parse_acquire_options(NO_NAME, allow_async=False, **pick_options(locals()))
     return PoolLock(refer_to(client), options, parse_pool(names), count)
+
+
+class ReentrantLock(NestingLock):
+    """A lock that can be acquired again by the thread that holds it.
+
+    Nested acquisitions return the same lease immediately, and only the outermost release ends it. Reentrancy applies
+    only to acquisitions made through the same object; a block that would wait forever for another one raises
+    LockMisused.
+
+    `timeout` limits the wait of a `with` statement or a decorated call, which then raises AcquireTimeout. It is
+    also the default for `acquire`. See `Client.acquire` for the other arguments. They apply to the one lease that all
+    levels share, so `max_hold` counts from the outermost acquisition, and `on_lost` runs once.
+
+    >>> lock = client.reentrant_lock("ledger")
+    >>> with lock as outer, lock as inner:
+    ...     print(inner is outer, inner.held)
+    True True
+    >>> print(outer.held)
+    False
+    """
+
+    def __init__(
+        self,
+        client: LeaseClient,
+        name: Name,
+        *,
+        ttl: Duration | None = 30.0,
+        timeout: Duration | None = None,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
+    ) -> None:
+        given = pick_options(locals())
+        super().__init__(client._ref(), parse_acquire_options(Resource(to_path(name)), allow_async=False, **given))
 
 
 class LockingClient(LeaseClient):

@@ -13,6 +13,7 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
+from lessor.client.shared.marks.schedule import Schedule
 from lessor.client.shared.marks.unused_marks import UnusedMarks
 from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
@@ -68,7 +69,10 @@ def try_lock(cli: Run, *options: str) -> CliResult:
 
 def start_job(client: lessor.Client, min_hold: int) -> bool:
     return (
-        mark_start(client, [("job",)], 1000 * min_hold, None, UnusedMarks(client._connection.run_soon)) is Start.ALLOWED
+        mark_start(
+            client, [("job",)], Schedule(0, min_hold_ms=1000 * min_hold), None, UnusedMarks(client._connection.run_soon)
+        )
+        is Start.ALLOWED
     )
 
 

@@ -208,7 +208,7 @@ def test_the_reason_for_stopping_uses_the_clock_of_the_lease(
     """After a stall just after the grant, reaching --max-hold must not be reported as a failed renewal."""
     lease = client.acquire("x", ttl=ttl, max_hold=max_hold)
     monkeypatch.setattr(supervisor, "ProcessTree", lambda *_: SlowStart(lease))
-    options = argparse.Namespace(command_line=["work"], resources=[], pool_count=0, max_hold=max_hold, grace=29.9)
+    options = argparse.Namespace(command_line=["work"], max_hold=max_hold, grace=29.9)
     signals: Any = SimpleNamespace(next=lambda _: None, restore=None)
     assert supervisor.run_under_lease(lease, options, signals) == exit_codes.LEASE_LOST
     assert reason in capsys.readouterr().err
@@ -309,8 +309,8 @@ def test_progress_messages_back_off(monkeypatch: pytest.MonkeyPatch, *, quiet: b
     monkeypatch.setattr(acquire, "_report_progress", lambda *_: reports.append(threading.current_thread()))
     wait: Any = EndlessWait(6)
     monkeypatch.setattr(acquire, "time", SimpleNamespace(monotonic=lambda: wait.now))
-    options = argparse.Namespace(quiet=quiet, name="x")
-    assert acquire.wait_for_lease(wait, wait, options) == exit_codes.SIGNALLED + signal.SIGTERM
+    wait.options, wait.signals = argparse.Namespace(quiet=quiet, name="x"), wait
+    assert acquire.wait_for_lease(wait) == exit_codes.SIGNALLED + signal.SIGTERM
     assert wait.waits == [1, 5, 25, 125, 425, 725, 1025]
     until(lambda: len(reports) == (0 if quiet else 6), "all messages were printed")
 
@@ -534,6 +534,7 @@ class SuspendedMachine:
     """A lease, a command and signals on a machine that is suspended soon after the command has started."""
 
     namespace, token, held, why_lost = "n", 1, True, "it expired while the machine was suspended"
+    resources = ()
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, asleep_s: float) -> None:
         self.actions: list[tuple[str, float]] = []
@@ -578,7 +579,7 @@ def test_after_a_suspend_the_command_has_only_the_rest_of_the_lease(
 ) -> None:
     """P3: no time is left if the lease expired during the suspend, even though most clocks were stopped."""
     machine: Any = SuspendedMachine(monkeypatch, asleep_s)
-    options = argparse.Namespace(command_line=["work"], resources=[], pool_count=0, max_hold=None, grace=5.0)
+    options = argparse.Namespace(command_line=["work"], max_hold=None, grace=5.0)
     assert supervisor.run_under_lease(machine, options, machine) == exit_codes.LEASE_LOST
     (stopped, stopped_at), (killed, killed_at) = machine.actions[:2]
     assert (stopped, killed) == ("stop", "kill")

@@ -180,6 +180,7 @@ class Scene:
     """A lease, signals and a command whose child process never exits by itself, in virtual time."""
 
     namespace, token, held, why_lost, was_killed, restore = "n", 1, True, "it expired", False, None
+    resources = ()
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = 0.0
@@ -192,9 +193,7 @@ class Scene:
         monkeypatch.setattr(supervisor, "_now", lambda: self.now)
 
     def run(self: Any) -> int:
-        options = argparse.Namespace(
-            until_success=False, command_line=["work"], resources=[], pool_count=0, max_hold=None, grace=5.0
-        )
+        options = argparse.Namespace(until_success=False, command_line=["work"], max_hold=None, grace=5.0)
         return supervisor.run_under_lease(self, options, self)
 
     def remaining(self) -> float:

@@ -135,12 +135,12 @@ def test_a_job_with_several_names_marks_all_or_none(service: str, client: lessor
 def test_a_job_does_not_start_if_its_lease_is_lost_first(
     service: str, client: lessor.Client, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def break_the_lease(_client: lessor.Client, _options: object, lease: lessor.Lease) -> list[str]:
-        client.break_lease(lease.token, "stalled")
-        until(lambda: not lease.held, "the holder notices")
+    def break_the_lease(own: lessor.Client, _options: object, own_token: int) -> list[str]:
+        client.break_lease(own_token, "stalled")
+        until(lambda: not own._connection.list_tokens(), "the holder notices")
         return []
 
-    monkeypatch.setattr(acquire, "_find_name_hints", break_the_lease)
+    monkeypatch.setattr(acquire, "find_name_hints", break_the_lease)
     result = run(*job(service, "backup"))
     assert (result.code, result.out) == (exit_codes.LEASE_LOST, "")
     assert "before the command could start" in result.err
@@ -157,7 +157,6 @@ def test_an_outage_is_not_mistaken_for_a_skipped_run() -> None:
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        (("x", "--timeout", "1h"), "--timeout must be shorter than --min-hold (1h00m)"),
         (("x", "--min-hold", "1ms"), "--min-hold must be 0 or between 100ms and 366d00h, got 1ms"),
         (("x", "--min-hold", "367d"), "--min-hold must be 0 or between"),
         (("--path", "/"), "--min-hold cannot be used with the path /"),
@@ -210,7 +209,7 @@ def test_commands_point_to_the_marker_and_to_a_way_to_rerun(service: str, client
 def test_an_error_names_the_origin_of_an_option_that_was_not_typed(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_TIMEOUT", "2h")
     assert "(--timeout is set by environment variable LESSOR_TIMEOUT)" in run(*job(DEAD_ENDPOINT, "x")).err
-    assert "is set by" not in run(*job(DEAD_ENDPOINT, "x", "--timeout", "2h")).err
+    assert "is set by" not in run(*job(DEAD_ENDPOINT, "x", "--timeout", "2d")).err
 
 
 def test_the_help_states_the_longest_hold(run: Run) -> None:

@@ -11,7 +11,7 @@ import pytest
 import lessor
 from lessor.cli import exit_codes
 from lessor.client.sansio.work.job_record import NO_RESULT, JobRecord, decode_record, to_record_path
-from lessor.client.sync.recipes import job_recorder
+from lessor.client.sync.recipes import job_recorder, job_start
 
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
@@ -157,3 +157,23 @@ def test_the_flag_is_refused(service: str, run: Run, arguments: str, message: st
     result = run("lock", "--endpoints", service, "--overdue-after", "1h", *arguments.split(), "--", "true")
     assert result.code == exit_codes.USAGE
     assert message in result.err
+
+
+def test_a_missing_command_leaves_a_record_and_the_period_to_others(
+    service: str, client: lessor.Client, run: Run
+) -> None:
+    options = ("lock", "job", "--endpoints", service, "--every", "365d", "--overdue-after", "400d", "--")
+    assert run(*options, "no-such-command").code == exit_codes.NOT_FOUND
+    assert get_error(client) == "exit code 127"
+    assert run(*options, "echo", "ran") == CliResult(0, "ran\n", "")
+    assert run(*options, "no-such-command").code == exit_codes.NOT_FOUND
+    assert not decode_record(client.read_register(PATH).data).failures, "a healthy host has done this period's work"
+
+
+def test_a_healthy_host_waits_for_one_that_is_creating_the_record(
+    service: str, client: lessor.Client, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(job_start, "RECORD_WAIT_S", 60)
+    client.acquire(PATH).on_contended(lambda lease: lease.release())
+    options = ("lock", "job", "--endpoints", service, "--every", "365d", "--overdue-after", "400d", "--")
+    assert run(*options, "echo", "ran") == CliResult(0, "ran\n", "")

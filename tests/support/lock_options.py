@@ -7,10 +7,10 @@ OPTIONS = (
 
 TABLE = """
                                    ttl time data max prog lost keep hold det  auto wait cancel
-lock                                +   +    +    +   +    +    +    A    A    A    A    +
-@lock                               +   +    +    +   +    +    +    A    A    A    A    +
-@lock(function)                     +   +    +    +   F    +    +    A    A    A    A    +
-try_lock                            +   +    +    +   +    +    +    A    A    A    A    +
+lock                                +   +    +    +   +    +    +    +    +    +    +    +
+@lock                               +   +    +    +   +    +    +    +    +    +    +    +
+@lock(function)                     +   +    +    +   F    +    +    +    +    +    +    +
+try_lock                            +   +    +    +   +    +    +    +    +    +    +    +
 Client.lock                         +   +    +    +   +    +    +    +    +    +    +    +
 @Client.lock                        +   +    +    +   +    +    +    +    +    +    +    +
 Client.try_lock                     +   +    +    +   +    +    +    +    +    +    +    +
@@ -46,7 +46,7 @@ lock_transaction                    +   +    T    T   T    T    T    T    T    T
 A letter is a deliberate gap. `cancel_on_loss` exists only in asyncio, because a thread cannot be cancelled."""
 
 GAPS = {
-    "A": "It is for leases that are managed by hand. The short forms leave that to `Client.lock` and `acquire`.",
+    "A": "It is for leases that are managed by hand. The other calls leave that to `lock` and `acquire`.",
     "B": "The call returns a lease and has no block. `Lease.release` takes `wait`.",
     "C": "The lease outlives each block and is shared between lock objects, so no caller's option could apply to it.",
     "E": "A leader that outlived its client would keep the standbys waiting.",

@@ -6,11 +6,13 @@ from dataclasses import replace
 
 from ....client.resources import format_pool, units
 from ....client.shared.marks.schedule import Schedule, parse_schedule
+from ....core.errors import BadRequest
 from ....core.text import format_shell_name
 from ....core.value import frozen
 from ....core.wire.resources import Mode, Resource
 from ...names import parse_name
 from ...output import print_error
+from ...parser import Parser
 
 
 @frozen
@@ -65,6 +67,14 @@ def _parse_pool(options: argparse.Namespace, schedule: Schedule) -> Request:
 
 def parse_job_request(options: argparse.Namespace) -> Request:
     """Return the request of `lessor lock`, which also has the options of `singleton`."""
+    try:
+        return _parse_job_request(options)
+    except BadRequest as error:
+        parser: Parser = options.parser
+        parser.error(str(error))  # which says where a flag that was not typed is set
+
+
+def _parse_job_request(options: argparse.Namespace) -> Request:
     timeout, every, min_hold, until_success = (
         options.timeout,
         options.every,
@@ -79,11 +89,16 @@ def parse_job_request(options: argparse.Namespace) -> Request:
     if min_hold and not until_success and timeout < min_hold:
         # Under cron, a short wait for the end of --min-hold would let a host whose clock is behind repeat the job.
         schedule = replace(schedule, waits_for_min_hold=False)
+    elif min_hold and not until_success and options.parser.is_ambient("--timeout"):
+        options.parser.error(
+            "--timeout is not shorter than --min-hold, so every host would run the job in turn; pass --timeout 0, or "
+            "if you mean that, pass the long timeout on the command line"
+        )
     if options.any:
         return _parse_pool(options, schedule)
     request = parse_request(options, schedule)
     jobs = list(dict.fromkeys(resource.path for resource in request.resources))
-    schedule.check_jobs(jobs, _to_flag)
+    schedule.check_jobs(jobs, _to_flag, format_shell_name)
     if shared := "--read" if options.read else "--count" if options.count else "":
         for flag, is_set, reason in (
             ("--until-success", schedule.until_success, "the runs of a period would overlap"),

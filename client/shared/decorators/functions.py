@@ -138,7 +138,7 @@ def _check_decorator_order(function: object) -> None:
     elif isinstance(function, get_loaded("huey.api", "TaskWrapper", ())):
         advice = "Huey's task decorator; above it, consumers run the task without the lock"
     elif registry := find_registry(function):
-        advice = f"the `@{registry}` decorator on {_get_name(function)}; above it, lessor is bypassed"
+        advice = f"the one that registers {_get_name(function)} with `{registry}`; above it, lessor is bypassed"
     else:
         return
     raise BadRequest(

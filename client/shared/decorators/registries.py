@@ -1,15 +1,18 @@
-"""Asks an application's routers and schedulers whether they already have a function.
+"""Asks an application's routers, schedulers and signals whether they already have a function.
 
 A decorator such as `@app.get` registers a function and returns it unchanged. The framework never calls a wrapper that
 is added above, and the function itself shows no trace of the mistake.
 """
 
 import inspect
+import sys
+import weakref
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final
 
 from ....platforms.modules import get_loaded
+from ...runtime.with_statement import read_defining_locals
 
 
 def _list_endpoints(router: Any) -> list[object]:
@@ -27,36 +30,45 @@ def _list_pending_jobs(scheduler: Any) -> list[object]:
     return [] if scheduler.running else [job.func for job in scheduler.get_jobs()]
 
 
+def _list_receivers(signal: Any) -> list[object]:
+    return [receiver() if isinstance(receiver, weakref.ref) else receiver for _, receiver, *_ in signal.receivers]
+
+
 _REGISTRIES: Final[dict[tuple[str, str], Callable[[Any], Iterable[object]]]] = {
     ("starlette.applications", "Starlette"): _list_endpoints,  # FastAPI's classes extend these two
     ("starlette.routing", "Router"): _list_endpoints,
     ("flask", "Flask"): lambda app: app.view_functions.values(),
     ("flask", "Blueprint"): _list_blueprint_views,
     ("apscheduler.schedulers.base", "BaseScheduler"): _list_pending_jobs,
+    ("django.dispatch", "Signal"): _list_receivers,
 }
 """How to list the functions of each class, by its module and name. None of these modules is imported here."""
 
 
 def find_registry(function: Any) -> str | None:
-    """Return the name of the global variable that has registered a function, or one that it wraps.
+    """Return the name of the variable that has registered a function, or one that it wraps.
 
-    Only the function's own module is searched. Frameworks keep no list of their applications, so one that is a local
-    variable of a factory cannot be asked.
+    Frameworks keep no list of their applications. So this searches the function's module, the factory that is defining
+    the function, and the modules in which Django and its apps keep their signals.
     """
     with suppress(Exception):  # a subclass or another version of a framework must not break the lock
-        return _search_module(function) if inspect.isfunction(function) else None
+        return _search(function) if inspect.isfunction(function) else None
     return None
 
 
-def _search_module(function: Callable[..., object]) -> str | None:
+def _search(function: Callable[..., object]) -> str | None:
     wrappers: list[object] = []
     original = inspect.unwrap(function, stop=wrappers.append)
-    layers, variables = set(map(id, [*wrappers, original])), original.__globals__
+    layers = set(map(id, [*wrappers, original]))
+    variables = original.__globals__ | read_defining_locals(original.__code__)
     if id(variables.get(original.__name__)) in layers:
         return None  # a function that already has its name is getting a second, locked version on purpose
-    for (module, class_name), list_functions in _REGISTRIES.items():
-        if cls := get_loaded(module, class_name):
-            for name, value in variables.copy().items():
+    scopes = [variables]
+    if "django.dispatch" in sys.modules and original.__code__.co_flags & inspect.CO_VARKEYWORDS:  # as every receiver
+        scopes += [vars(module).copy() for name, module in sys.modules.copy().items() if name.endswith(".signals")]
+    for (module_name, class_name), list_functions in _REGISTRIES.items():
+        if cls := get_loaded(module_name, class_name):
+            for name, value in [item for scope in scopes for item in scope.items()]:
                 # `isinstance` would evaluate proxies, such as Flask's `current_app`.
                 if issubclass(type(value), cls) and not layers.isdisjoint(map(id, list_functions(value))):
                     return str(name)

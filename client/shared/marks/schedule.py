@@ -57,7 +57,9 @@ class Schedule:
     until_success: bool = False
     waits_for_min_hold: bool = True
 
-    def check_jobs(self, jobs: Sequence[tuple[str, ...]], spell: Spell = str) -> None:
+    def check_jobs(
+        self, jobs: Sequence[tuple[str, ...]], spell: Spell = str, quote: Callable[[tuple[str, ...]], str] = format_name
+    ) -> None:
         """Raise BadRequest unless the marks and the record of a job with these names fit."""
         times = {"every": self.every_ms, "min_hold": self.min_hold_ms, "overdue_after": self.overdue_after_ms}
         for option, time_ms in times.items():
@@ -68,7 +70,7 @@ class Schedule:
         for marker, job in product(map(cooldown_path, jobs), jobs) if self.min_hold_ms else ():
             check_path(marker)
             if overlaps(marker, job):
-                overlap = f"{format_name(marker)} overlaps {format_name(job)}"
+                overlap = f"{quote(marker)} overlaps {quote(job)}"
                 raise BadRequest(f"{spell('min_hold')} cannot be used: its marker {overlap}")
         for job in jobs if self.overdue_after_ms else ():
             try:

@@ -12,8 +12,7 @@ from ...normalization import normalize
 from ..telemetry import set_enabled
 from .client_config import ClientConfig, SessionOptions, join_endpoints
 from .credentials import KeyFile, find_key
-from .inheritance import pass_settings_to_workers
-from .location import Settings, find_namespace_for, refuse_moving_clients, store_settings
+from .location import Settings, find_namespace_for, keep_parents_place, refuse_moving_clients, store_settings
 
 
 def configure(
@@ -34,8 +33,10 @@ def configure(
     Call this once, when the program starts. It does not connect. See `Client` for the arguments; `endpoints`,
     `namespace` and `key` default to LESSOR_ENDPOINTS, its URL or LESSOR_NAMESPACE, and LESSOR_KEY.
 
-    `connect`, and the workers that `multiprocessing` starts later, also use these endpoints and this namespace. They
-    take the key only along with the endpoints.
+    `connect` also uses these endpoints and this namespace. It takes the key only along with the endpoints.
+
+    A worker that `multiprocessing` starts later inherits all three. A call in the worker changes them, unless it runs
+    only because the worker is importing a module.
 
     These arguments win over the environment. If `endpoints` is a `local:` directory while LESSOR_ENDPOINTS names
     something else, calls that use the default client raise BadRequest, because each host would have its own locks.
@@ -70,8 +71,7 @@ def configure(
         key="",
     )
     key = None if key is None else find_key(key)
-    settings = Settings(endpoints, normalize(namespace), key, options.to_pairs())
+    settings = keep_parents_place(Settings(endpoints, normalize(namespace), key, options.to_pairs()))
     refuse_moving_clients(settings)
     set_enabled(enabled=telemetry)
     store_settings(settings)
-    pass_settings_to_workers()

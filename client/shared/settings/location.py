@@ -4,10 +4,9 @@ import gc
 import os
 import re
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import field, replace
-from functools import lru_cache
 from typing import Any, Final, Protocol
 
 from ....core.endpoints import check_url_is_complete, split_url
@@ -19,6 +18,7 @@ from ....transport.local.endpoint import PREFIX, find_directory, parse_endpoints
 from ....transport.security.keys import is_key_text
 from ...logs import log
 from ...warnings import is_first_warning
+from .inheritance import bequests, is_repeating_parent
 
 ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
 """The environment variable that names the nodes and, in a URL, the namespace."""
@@ -66,7 +66,7 @@ def keep_only_path(key: str | None) -> str | None:
 
 @frozen
 class Location:
-    """Where a client from `connect` has its locks, and which parts of that it took from the settings."""
+    """Where a client has its locks, and which parts of that it took from the settings."""
 
     endpoints: str | None
     namespace: str
@@ -74,11 +74,14 @@ class Location:
     """The key that `configure` was given for these endpoints."""
     took_endpoints: bool
     took_namespace: bool
+    is_default: bool = False
 
 
-class _Closable(Protocol):
+class _Connection(Protocol):
     @property
     def is_closed(self) -> bool: ...
+
+    def list_tokens(self) -> list[int]: ...
 
 
 _NO_SETTINGS: Final = Settings()
@@ -91,10 +94,21 @@ _configured: Settings | None = None
 _inherited: Settings | None = None
 """In a `multiprocessing` worker, where its parent's `configure` put the locks."""
 
+_parents_places: list[Location] = []
+"""In such a worker, the places that its parent's clients took from the settings."""
+
 _test_clusters: list[tuple[str, str]] = []
 _inherited_test_clusters: list[tuple[str, str]] = []
-_connected: weakref.WeakKeyDictionary[_Closable, Location] = weakref.WeakKeyDictionary()
+_connected: weakref.WeakKeyDictionary[_Connection, Location] = weakref.WeakKeyDictionary()
 """The connections of the clients that took their endpoints or their namespace from the settings."""
+
+_last_tracked: list[Location] = []
+
+on_move: Final[list[Callable[[], None]]] = []
+"""Called when a client takes another place, so that no idle default client can return to the previous one."""
+
+_split_variables: dict[str, tuple[str, str | None]] = {}
+"""What each value of LESSOR_ENDPOINTS meant when it was first read, because changing a link must not move the locks."""
 
 
 # --- the environment -------------------------------------------------------------------------------------------------
@@ -126,9 +140,8 @@ def read_namespace_variable() -> str | None:
     return namespace or None
 
 
-@lru_cache(16)  # changing a link must not move the locks
 def _split_variable(text: str) -> tuple[str, str | None]:
-    return split_url(pin_directory(text.strip()))
+    return _split_variables.get(text) or _split_variables.setdefault(text, split_url(pin_directory(text.strip())))
 
 
 def _find_endpoints(given: str | None) -> tuple[str | None, str | None]:
@@ -287,6 +300,10 @@ def store_settings(settings: Settings | None) -> None:
     if settings is None:
         _inherited = None
         _connected.clear()
+        _parents_places.clear()
+    for connection, old in _list_tracked():
+        if settings and old.is_default and _describe_move(old, settings):
+            _connected.pop(connection, None)  # unlike a change of the environment, this call is meant to replace it
     _configured = settings and _update(_configured or _NO_SETTINGS, settings)
 
 
@@ -298,45 +315,103 @@ def _update(previous: Settings, settings: Settings) -> Settings:
     return replace(settings, endpoints=previous.endpoints, key=previous.key if settings.key is None else settings.key)
 
 
-def track_client(connection: _Closable, location: Location) -> None:
-    """Keep `configure` from moving the settings away from this client while it is open."""
+def track_client(connection: _Connection, location: Location) -> None:
+    """Keep the settings from moving away from a new client. Raise `BadRequest` if they have left another behind."""
     if location.took_endpoints or location.took_namespace:
-        _connected[connection] = location
+        if [location] != _last_tracked:  # a process can have thousands of clients
+            _refuse_second_place(location, "a new client")
+            for callback in on_move:
+                callback()
+        _connected[connection], _last_tracked[:] = location, [location]
+
+
+def track_default_client(connection: _Connection, resolved: Settings) -> None:
+    if not (_test_clusters or _inherited_test_clusters):
+        track_client(connection, _to_default_location(resolved))
+
+
+def _to_default_location(resolved: Settings) -> Location:
+    namespace = resolved.namespace or DEFAULT_NAMESPACE
+    return Location(resolved.endpoints, namespace, None, took_endpoints=True, took_namespace=True, is_default=True)
+
+
+def _refuse_second_place(new: Location, user: str) -> None:
+    def find_move(old: Location) -> str | None:
+        if old.endpoints and new.endpoints and _differ(old.endpoints, new.endpoints):
+            return _describe_move(old, Settings(new.endpoints), user) if new.took_endpoints else None
+        return _describe_move(old, Settings(namespace=new.namespace), user) if new.took_namespace else None
+
+    if move := _find_among_open(find_move):
+        raise BadRequest(
+            f"the environment has changed: an open client {move}, so their locks would not exclude each other; set the "
+            "variables, or load the env file, before the first client is created, close that client first, or pass it "
+            "a URL with its own namespace"
+        )
 
 
 def refuse_moving_clients(new: Settings) -> None:
     """Raise `BadRequest` if new settings would leave an open client from `connect` behind."""
-    if _find_move(new):
-        gc.collect()  # a client that the program has dropped may linger in a reference cycle
-    if move := _find_move(new):
+    if move := _find_among_open(lambda old: None if old.is_default else _describe_move(old, new)):
         raise BadRequest(
             f"an open client from connect(), make_app() or tooz {move}, so their locks would not exclude each other; "
             "configure lessor before that client is created, close it first, or pass it a URL with its own namespace"
         )
 
 
-def _find_move(new: Settings) -> str | None:
-    """Describe how new settings differ from those that an open client took, if they do."""
-    for reference in _connected.keyrefs():  # a copy, since other threads may be adding some
-        if (connection := reference()) is None or connection.is_closed:
-            continue
-        old = _connected[connection]
-        if old.took_endpoints and old.endpoints and new.endpoints and _differ(old.endpoints, new.endpoints):
-            return f"uses the endpoints {old.endpoints}, but configure() selects {new.endpoints}"
-        if old.took_namespace and new.namespace not in (None, old.namespace):
-            return f"uses the namespace {old.namespace!r}, but configure() selects {new.namespace!r}"
+def _find_among_open(find: Callable[[Location], str | None]) -> str | None:
+    """Return the first result for an open client. An idle default client follows the settings, so it does not count."""
+
+    def search() -> str | None:
+        places = {old for connection, old in _list_tracked() if not old.is_default or connection.list_tokens()}
+        return next(filter(None, map(find, places)), None)
+
+    if search() is None:
+        return None
+    gc.collect()  # a client that the program has dropped may linger in a reference cycle
+    return search()
+
+
+def _list_tracked() -> list[tuple[_Connection, Location]]:
+    connections = [reference() for reference in _connected.keyrefs()]  # a copy, since other threads may be adding some
+    return [(each, old) for each in connections if each and not each.is_closed and (old := _connected.get(each))]
+
+
+def _describe_move(old: Location, new: Settings, user: str = "configure()") -> str | None:
+    """Describe how new settings differ from those that a client took, if they do."""
+    if old.took_endpoints and old.endpoints and new.endpoints and _differ(old.endpoints, new.endpoints):
+        return f"uses the endpoints {old.endpoints}, but {user} selects {new.endpoints}"
+    if old.took_namespace and new.namespace not in (None, old.namespace):
+        return f"uses the namespace {old.namespace!r}, but {user} selects {new.namespace!r}"
     return None
 
 
-def export_settings() -> tuple[str | None, str | None, str | None, list[tuple[str, str]]]:
-    """Return the arguments with which a worker calls `inherit_settings`."""
-    settings = _find_configured()
-    key = settings.key if settings.endpoints else None
-    return settings.endpoints, settings.namespace, key, _inherited_test_clusters + _test_clusters
+# --- workers ---------------------------------------------------------------------------------------------------------
 
 
-def inherit_settings(
-    endpoints: str | None, namespace: str | None, key: str | None, test_clusters: list[tuple[str, str]]
+class _Bequest:
+    def __reduce__(self) -> tuple[Any, ...]:
+        settings, current = _find_configured(), None
+        with suppress(BadRequest):  # only a worker that uses lessor reports that
+            parse_endpoints((resolved := resolve(settings)).endpoints or "")
+            current = _to_default_location(resolved)
+        if current is not None:  # the worker may repeat the line that has created a client, and get another place
+            _refuse_second_place(current, "a new worker")
+        places = list({replace(old, key=None) for _, old in _list_tracked()})
+        place, test_clusters = (
+            (settings.endpoints, settings.namespace, settings.key),
+            _inherited_test_clusters + _test_clusters,
+        )
+        return _inherit, (place, places, _split_variables.copy(), test_clusters)
+
+
+bequests.append(_Bequest())
+
+
+def _inherit(
+    place: tuple[str | None, str | None, str | None],
+    places: list[Location],
+    split_variables: dict[str, tuple[str, str | None]],
+    test_clusters: list[tuple[str, str]],
 ) -> None:
     """Put a new worker's locks where its parent has them.
 
@@ -344,11 +419,39 @@ def inherit_settings(
     whatever it has now is more recent.
     """
     global _configured, _inherited  # noqa: PLW0603 - per-process state
-    _inherited_test_clusters[:] = test_clusters
-    if endpoints or namespace:
-        _inherited = Settings(endpoints, namespace, key)
-        if _configured is not None and (_configured.endpoints or _configured.namespace):
+    _inherited_test_clusters[:], _parents_places[:] = test_clusters, places
+    _split_variables.update(split_variables)
+    if place != (None, None, None):
+        _inherited = Settings(*place)
+        if _configured is not None and (_configured.endpoints or _configured.namespace or _configured.key is not None):
             _configured = _update(_configured, replace(_inherited, options=_configured.options))
+
+
+def keep_parents_place(new: Settings) -> Settings:
+    """Reduce a call of `configure` to what the parent has left open, if a worker makes it only to set itself up.
+
+    The parent has probably made that call too, and may have made a later one. If it has not, and has used another
+    place, nobody knows which of the two is meant, so this raises `BadRequest`.
+    """
+    if _inherited is None and not _parents_places:
+        return new
+    if not is_repeating_parent():
+        _parents_places.clear()
+        return new
+    parent = _inherited or _NO_SETTINGS
+    new = Settings(
+        None if parent.endpoints else new.endpoints,
+        None if parent.namespace else new.namespace,
+        None if parent.endpoints or parent.key is not None else new.key,
+        new.options,
+    )
+    for old in _parents_places:
+        if move := _describe_move(old, new):
+            raise BadRequest(
+                f"this worker's parent {move} as a module is imported, so their locks would not exclude each other; "
+                "import that module in the parent too, or call configure() in the pool's initializer"
+            )
+    return new
 
 
 @contextmanager

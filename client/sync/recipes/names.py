@@ -11,7 +11,7 @@ from ...shared.recipes import (
     NoSuchGroup,
     Skipped,
 )
-from ..reentrant_lock import ReentrantLock
+from ..locks import ReentrantLock
 from .announcement import Announcement
 from .barrier import Barrier, DoubleBarrier
 from .cached_lock import CachedLock

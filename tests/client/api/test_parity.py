@@ -104,7 +104,7 @@ def test_every_kind_of_lock_takes_data_max_hold_and_on_lost(api: Any) -> None:
         options = lock._options
         assert (options.ttl_ms, options.wait_ms, options.terms.max_hold_ms) == (7_000, 5_000, 60_000)
         assert (options.data, options.on_lost) == (b"d", "terminate")
-        assert api is lessor or vars(lock)["_cancel_on_loss"]
+        assert api is lessor or options.cancel_on_loss
 
 
 @pytest.mark.parametrize("api", APIS)

@@ -134,7 +134,7 @@ def test_the_default_client_can_be_mocked_without_endpoints_or_a_loop(monkeypatc
 
 @pytest.mark.parametrize("api", [lessor, lessor.aio])
 def test_a_call_that_overlaps_configure_stays_on_one_client(monkeypatch, client, node, api):
-    pooled_class, users = api.Client.__base__, []
+    pooled_class, users = api.Client.__base__.__base__, []
 
     def record(name):
         method = getattr(pooled_class, name)

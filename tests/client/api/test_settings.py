@@ -414,6 +414,34 @@ def test_configure_does_not_leave_an_open_client_behind(monkeypatch, create, giv
 
 
 @each_client
+@pytest.mark.parametrize("variable", ["LESSOR_NAMESPACE", "LESSOR_ENDPOINTS"])
+def test_an_env_file_that_is_loaded_late_does_not_give_a_second_place(node, monkeypatch, create, variable):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints if variable == "LESSOR_NAMESPACE" else UNUSED)
+    client = create()
+    monkeypatch.setenv(variable, "shop" if variable == "LESSOR_NAMESPACE" else node.endpoints)
+    for entry in [*LOCKS, lambda _: lessor.connect(), lambda _: lessor.aio.connect()]:
+        with pytest.raises(lessor.BadRequest, match=r"environment has changed.*before the first client"):
+            entry(None)
+    assert lessor.connect(node.endpoints, "other").namespace == "other", "it takes nothing from the settings"
+    if inspect.isawaitable(closing := client.close()):
+        asyncio.run(closing)
+    lock(None)
+
+
+def test_the_default_client_follows_the_environment_only_while_it_holds_nothing(node, monkeypatch):
+    monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
+    monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
+    with lessor.lock("outer"):
+        monkeypatch.setenv("LESSOR_NAMESPACE", "shop")
+        for entry in (lock, lambda _: lessor.connect()):
+            with pytest.raises(lessor.BadRequest, match="environment has changed"):
+                entry(None)
+    with lessor.lock("outer") as outer:
+        lessor.configure(namespace="deliberate")
+        assert (outer.namespace, lock(None).namespace) == ("shop", "deliberate")
+
+
+@each_client
 def test_a_dropped_client_or_the_default_one_does_not_stop_configure(url, monkeypatch, create):
     monkeypatch.setenv("LESSOR_ENDPOINTS", url)
     lock(None)

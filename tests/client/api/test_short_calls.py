@@ -110,14 +110,14 @@ class TestConfiguredDirectory:
     @pytest.fixture
     def use(self, tmp_path, monkeypatch):
         monkeypatch.setenv("HOME", str(tmp_path))
-        settings._split_variable.cache_clear()
+        settings._split_variables.clear()
 
         def configure(configured, variable):
             monkeypatch.setenv("LESSOR_ENDPOINTS", variable)
             lessor.configure(configured)
 
         yield configure
-        settings._split_variable.cache_clear()
+        settings._split_variables.clear()
 
     @pytest.mark.parametrize("variable", ["lessor://hunter2.example/shop", "hunter2.example:7411", "local:/hunter2"])
     def test_it_is_refused_if_it_overrides_the_variable(self, use, tmp_path, variable):

@@ -185,11 +185,12 @@ def test_endpoints_can_be_text_or_a_list() -> None:
 WITHOUT_EXAMPLE = {"expire_time_unsafe"}
 """Its use is discouraged."""
 
-RECIPES = {name for name in vars(Client) if not name.startswith("_")}
+RECIPES = {"reentrant_lock", *(name for name in vars(Client) if not name.startswith("_"))}
 """Their examples are in lessor.recipes and have their own test."""
 
 MODULES = [
     "sync.client",
+    "sync.locks",
     "sync.lease_client",
     "sync.lease",
     "sync.admin",

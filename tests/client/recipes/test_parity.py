@@ -39,7 +39,6 @@ def test_clients_offer_each_recipe() -> None:
     offered = {name for name in vars(lessor.Client) if not name.startswith("_")}
     assert offered == {
         "semaphore",
-        "reentrant_lock",
         "cached_lock",
         "election",
         "stable_leadership",
@@ -52,7 +51,6 @@ def test_clients_offer_each_recipe() -> None:
         "singleton",
         "once",
         "rate_limit",
-        "lock_any",
         "spread",
     }
     assert all(callable(getattr(api, name)) for name in offered for api in (lessor.Client, lessor.aio.Client))

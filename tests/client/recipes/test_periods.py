@@ -101,6 +101,13 @@ def test_a_run_that_fails_counts(client, caplog):
     assert run(client) is SKIPPED
 
 
+@pytest.mark.parametrize(("timeout", "is_skipped"), [(0, True), ("1m", True), ("1h", False), (None, False)])
+def test_a_failure_warns_if_min_hold_will_skip_its_retry(client, caplog, timeout, is_skipped):
+    with pytest.raises(ZeroDivisionError):
+        singleton("job", client=client, min_hold="1h", timeout=timeout)(lambda: 1 / 0)()
+    assert ("a retry within its min_hold will be skipped" in caplog.text) == is_skipped
+
+
 def test_a_long_run_excludes_the_next_without_using_up_its_period(client):
     lease = client.acquire("job", ttl=600)
     assert run(client) is SKIPPED
@@ -118,10 +125,10 @@ def test_a_call_waits_neither_for_its_periods_run_nor_beyond_its_period(client, 
     assert run(client, timeout=None) is SKIPPED
 
 
-@pytest.mark.parametrize("step", ["lock", "_set_mark"])
+@pytest.mark.parametrize("step", ["_acquire", "_set_mark"])
 @pytest.mark.parametrize(("late_ms", "result"), [(999, True), (1000, SKIPPED)])
 def test_a_stalled_call_does_not_take_the_next_period(client, wall, monkeypatch, caplog, step, late_ms, result):
-    owner = client if step == "lock" else markers
+    owner = client if step == "_acquire" else markers
     real, late = getattr(owner, step), wall.ms + HOUR_MS + late_ms
 
     def stall(*arguments, **options):

@@ -67,7 +67,7 @@ def call_command(client, work, **options):
     flags = [
         f"--{name.replace('_', '-')}={value}".removesuffix("=True")
         for name, value in options.items()
-        if value is not False
+        if value is not False and value is not None
     ]
     with pytest.MonkeyPatch.context() as patch:
         for module in (command, recording):
@@ -174,7 +174,7 @@ def test_the_wait_outlasts_the_longest_request(call, client, monkeypatch):
         until(lambda: claims.update(view.claim for view in client.describe("job")) or len(claims) > 2, "it asks again")
         running.release()
 
-    monkeypatch.setattr("lessor.client.shared.recipes.limits", SimpleNamespace(WAIT_MS_MAX=500))
+    monkeypatch.setattr("lessor.client.shared.deadline.limits", SimpleNamespace(WAIT_MS_MAX=500))
     running = client.acquire("job", ttl=600)
     when_queued(client, release_after_second_request)
     assert call(succeed) is True
@@ -224,20 +224,17 @@ def test_an_early_call_that_finds_a_run_at_work_runs_in_the_next_period(call, cl
 
 
 def test_a_call_that_loses_its_lease_before_its_start_waits_again(call, client, monkeypatch):
-    def lose_once(lease):
+    def lose_once(own, _jobs):
         if not lost:
-            lost.append(lease.token)
-            client.release(lease.token)
-            lease._connection.run_soon(partial(lease._connection.protocol.renew, lease._record, None, on_done=Mock()))
-            until(lambda: not lease.held, "the holder learns of the loss")
-        return []
+            (record,) = own._connection.protocol.list_leases()
+            lost.append(record.token)
+            client.release(record.token)
+            own._connection.run_soon(partial(own._connection.protocol.renew, record, None, on_done=Mock()))
+            until(lambda: record.has_ended, "the holder learns of the loss")
 
     lost = []
-    monkeypatch.setattr("lessor.cli.commands.lock.acquire._find_name_hints", lambda *given: lose_once(given[-1]))
-    monkeypatch.setattr(markers, "_check_room_for_marks", lambda *_: lost or lose_once(lessor.recipes.job_lease()))
-    monkeypatch.setattr(
-        aio_markers, "_check_room_for_marks", lambda *_: asyncio.to_thread(lose_once, lessor.recipes.aio.job_lease())
-    )
+    monkeypatch.setattr(markers, "_check_room_for_marks", lose_once)
+    monkeypatch.setattr(aio_markers, "_check_room_for_marks", partial(asyncio.to_thread, lose_once))
     assert call(lambda: client.describe("job")[0].token > lost[0]) is True
 
 
@@ -250,13 +247,15 @@ def test_min_hold_spaces_the_attempts(call, client, monkeypatch):
         call(fail, min_hold="10m")
     assert call(succeed, min_hold="10m", timeout=0) is SKIPPED
     wait = Mock(side_effect=end_min_hold)
-    monkeypatch.setattr("lessor.cli.commands.lock.acquire.wait_for_marker", wait)
-    monkeypatch.setattr(sys.modules["lessor.client.sync.recipes.singleton"], "wait_for_marker", wait)
-    monkeypatch.setattr(
-        sys.modules["lessor.client.aio.recipes.singleton"], "wait_for_marker", AsyncMock(side_effect=wait)
-    )
+    monkeypatch.setattr(markers, "wait_for_marker", wait)
+    monkeypatch.setattr(aio_markers, "wait_for_marker", AsyncMock(side_effect=wait))
     assert [call(succeed, min_hold="10m"), call(fail, min_hold="10m")] == [True, SKIPPED]
     assert wait.call_count == 1
+
+
+def test_a_timeout_that_outlasts_min_hold_waits_for_it(call, monkeypatch):
+    options = {"every": None, "until_success": False, "min_hold": 0.1, "timeout": "10m"}
+    assert [call(succeed, **options), call(succeed, **options)] == [True, True]
 
 
 @pytest.mark.slow

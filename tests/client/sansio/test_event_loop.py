@@ -3,6 +3,7 @@
 import pytest
 
 from lessor.client.errors import AcquireTimeout
+from lessor.client.sansio.endings import MarkingEnding
 from lessor.client.sansio.event_loop import LATE_MS, LoopState, classify_loop
 from lessor.client.sansio.extensions.standing_claim import RETRY_MS_MIN, StandingClaim
 from lessor.client.shared.marks.success_mark import SuccessMark
@@ -176,6 +177,7 @@ def test_a_late_loop_keeps_a_lease_only_while_its_work_makes_progress(world, cli
 @any_stall
 def test_a_lease_is_kept_for_as_long_as_its_mark_is_owed(client, ttl_ms, state):
     lease = hold(client, ttl_ms=ttl_ms)
+    lease.ending = MarkingEnding()
     client.protocol.unset_marks.add(lease)
     set_loop(client, state)
     assert_kept(client, lease)

@@ -20,8 +20,8 @@ class ReplayedResults(StepChecker):
         for event in step.events:
             op, mark = self.world.history.acquires.get(event.holder), step.after.marks.get(event.token)
             if event.kind == "marked" and mark and op and op.kind == "acquire":
-                result = b"" if getattr(step.result, "refusals", ()) else op.result.result
-                if (mark.fingerprint, mark.result) != (op.result.fingerprint, result):
+                result = b"" if getattr(step.result, "refusals", ()) else op.result.ending.result
+                if (mark.fingerprint, mark.result) != (op.result.ending.fingerprint, result):
                     yield f"{mark} does not have what its call left: {op}"
         shown = [*step.events, *([] if isinstance(step.result, StoredResult | None) else [step.result])]
         has_results = any(mark.result for mark in (step.before.marks | step.after.marks).values())
