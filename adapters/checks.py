@@ -1,18 +1,27 @@
 """The checks that the client makes even without an adapter. They never load a framework that the program has not."""
 
 import sys
-from typing import Any
+from functools import cache
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, cast
 
 from ..platforms.modules import get_loaded
-lazy from ..client.frameworks import DjangoChecks
-lazy from .django import checks as django_checks
+
+if TYPE_CHECKING:
+    from ..client.frameworks import DjangoChecks
 
 
 def find_django() -> DjangoChecks | None:
     if "django.db" not in sys.modules:
         return None
     settings = get_loaded("django.conf", "settings")
-    return django_checks if settings is not None and settings.configured else None
+    return cast("DjangoChecks", _load("django.checks")) if settings is not None and settings.configured else None
+
+
+@cache
+def _load(module: str) -> Any:
+    """Unlike `lazy import`, this stays lazy under `-X lazy_imports=all`, where lessor's own imports are made eager."""
+    return import_module(f".{module}", __package__)
 
 
 def is_session_in_begin(value: Any) -> bool:

@@ -1,7 +1,7 @@
 """Tells a `multiprocessing` worker which leases its parent held as it started the worker.
 
 The worker, or its fork server, runs the top level of the script again before it gets anything else from its parent. So
-the tokens also travel in the environment. They prove nothing by themselves: the service says whether they are held.
+the tokens travel in the environment. They prove nothing by themselves: the service says whether they are held.
 """
 
 import os
@@ -15,19 +15,14 @@ _VARIABLE: Final = "_LESSOR_PARENT_TOKENS"
 _TOKENS_MAX: Final = 100
 """For each client. A lock at the top level is among its oldest."""
 
-tokens: Final = set(os.environ[_VARIABLE].split() if _VARIABLE in os.environ and is_starting() else ())
+tokens: Final = os.environ[_VARIABLE].split() if _VARIABLE in os.environ and is_starting() else []
 
 
 class _Bequest:
     def __reduce__(self) -> tuple[Any, ...]:
-        held = [str(token) for client in list_clients() for token in client.list_tokens()[:_TOKENS_MAX]]
-        if held := [*held, *tokens][: 10 * _TOKENS_MAX]:
-            os.environ[_VARIABLE] = " ".join(held)
-        return _inherit, (held,)
-
-
-def _inherit(held: list[str]) -> None:
-    tokens.update(held)
+        if held := [str(token) for client in list_clients() for token in client.list_tokens()[:_TOKENS_MAX]]:
+            os.environ[_VARIABLE] = " ".join([*tokens, *held][: 10 * _TOKENS_MAX])
+        return tuple, ()
 
 
 bequests.append(_Bequest())

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from ...core.text import format_name
 from ...core.variables import list_enclosing_tokens
 from ...core.wire import causes
-from ...core.wire.commands import Claim, ClaimAny, Describe, ListTombstones, Operation, Validate
+from ...core.wire.commands import FOREVER, Claim, ClaimAny, Describe, ListTombstones, Operation, Validate
 from ...core.wire.resources import Resource
 from ...core.wire.results import ClaimPage, Denied, RecordPage, Result, TombstoneInfo, Valid
 from ..clock import now_ms
@@ -15,7 +15,7 @@ from ..errors import AcquireTimeout, LessorError, LockMisused, make_acquire_time
 from ..resources import format_pool, format_resources
 from ..sansio.causes import NESTING_RULE, describe_relative
 from ..shared import parent_leases
-from ..shared.settings.inheritance import is_repeating_parent
+from ..shared.settings.inheritance import is_starting
 from ..shared.task_leases import find_blocker
 from .admin import AdminClient
 
@@ -78,8 +78,8 @@ def refuse_skip_below_own_lock(client: AdminClient, path: tuple[str, ...]) -> No
 
 
 def refuse_lock_of_parent(client: AdminClient, claim: Claim | ClaimAny) -> None:
-    """Raise LockMisused if a worker that is running a module again asks for a lock that its parent still holds."""
-    if not is_repeating_parent():
+    """Raise LockMisused if a worker that is running the script again would wait forever for its parent's lock."""
+    if claim.wait_ms != FOREVER or not is_starting():
         return
     held: dict[int, tuple[Resource, ...]] = {}
     for resource in claim.resources[:_LOOKUPS_MAX]:
@@ -88,8 +88,8 @@ def refuse_lock_of_parent(client: AdminClient, claim: Claim | ClaimAny) -> None:
         held |= {each.token: each.resources for each in holders if str(each.token) in parent_leases.tokens}
     if blocker := find_blocker([resource for resources in held.values() for resource in resources], claim):
         raise LockMisused(
-            f"a multiprocessing worker is running the top level of a module again, and asks for a lock, but its parent "
-            f'holds {format_name(blocker.path)}; move that line under `if __name__ == "__main__":`'
+            "a multiprocessing worker is running the top level of the script again, and asks for a lock, but its "
+            f'parent holds {format_name(blocker.path)}; move that line under `if __name__ == "__main__":`'
         )
 
 

@@ -23,8 +23,6 @@ from .lock import Lock
 class PoolLock(Lock):
     """A lock whose options name only the first of its pool."""
 
-    _client: ClientRef[LeaseClient]
-
     def __init__(self, client: ClientRef[LeaseClient], options: AcquireOptions[Lease], pool: Pool, count: int) -> None:
         if () in pool.members:
             raise BadRequest("a name must not be empty")

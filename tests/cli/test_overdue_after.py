@@ -11,6 +11,7 @@ import pytest
 import lessor
 from lessor.cli import exit_codes
 from lessor.client.sansio.work.job_record import NO_RESULT, JobRecord, decode_record, to_record_path
+from lessor.client.sync.lease_client import LeaseClient
 from lessor.client.sync.recipes import job_recorder, job_start
 
 from ..support.tiers import mostly_slow
@@ -164,7 +165,7 @@ def test_a_missing_command_leaves_a_record_and_the_period_to_others(
 ) -> None:
     options = ("lock", "job", "--endpoints", service, "--every", "365d", "--overdue-after", "400d", "--")
     assert run(*options, "no-such-command").code == exit_codes.NOT_FOUND
-    assert get_error(client) == "exit code 127"
+    assert decode_record(client.read_register(PATH).data).failure.error == "exit code 127"
     assert run(*options, "echo", "ran") == CliResult(0, "ran\n", "")
     assert run(*options, "no-such-command").code == exit_codes.NOT_FOUND
     assert not decode_record(client.read_register(PATH).data).failures, "a healthy host has done this period's work"
@@ -174,6 +175,16 @@ def test_a_healthy_host_waits_for_one_that_is_creating_the_record(
     service: str, client: lessor.Client, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(job_start, "RECORD_WAIT_S", 60)
-    client.acquire(PATH).on_contended(lambda lease: lease.release())
+    recording, wait_free = client.acquire(PATH), LeaseClient.wait_free
+    monkeypatch.setattr(LeaseClient, "wait_free", lambda *arguments: recording.release() and wait_free(*arguments))
     options = ("lock", "job", "--endpoints", service, "--every", "365d", "--overdue-after", "400d", "--")
     assert run(*options, "echo", "ran") == CliResult(0, "ran\n", "")
+
+
+def test_a_job_does_not_wait_for_any_other_name_below_it(
+    service: str, client: lessor.Client, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(LeaseClient, "wait_free", Mock(side_effect=AssertionError))
+    with client.lock(("job", "part")) as part:
+        result = run("lock", "job", "--endpoints", service, "--timeout", "0", "--overdue-after", "1h", "--", "true")
+    assert (result.code, part.contended.is_set()) == (exit_codes.NOT_ACQUIRED, False)

@@ -17,9 +17,10 @@ from ..lease import Lease
 from ..lease_client import LeaseClient
 from . import markers
 from .markers import Start
+lazy from ...sansio.work.job_record import to_record_path
 
 RECORD_WAIT_S: Final = 3.0
-"""How long a call waits for a host that cannot run the job, and is creating its record. See `record_first_failure`."""
+"""How long a call waits for `record_first_failure` on another host."""
 
 
 class JobStart:
@@ -100,8 +101,7 @@ class JobStart:
 
     async def _take_lock(self, deadline: Deadline) -> Lease | None:
         """Return the job's lease, or None if it is not granted by the deadline."""
-        may_be_recording = bool(self._schedule.overdue_after_ms) and deadline.expired
-        self.denial = None
+        may_retry = bool(self._schedule.overdue_after_ms)
         while True:
             timeout, is_last_wait = deadline.plan_wait()
             options = replace(self._options, wait_ms=FOREVER if timeout is None else round(1000 * timeout))
@@ -110,11 +110,20 @@ class JobStart:
             except AcquireTimeout as error:
                 if error.indefinite:  # if the service is unreachable, the job might not be running elsewhere
                     raise
-                self.denial = self.denial if self.denial and is_caused_by_nesting(self.denial) else error
-                if may_be_recording and is_caused_by_nesting(error):
-                    may_be_recording, deadline = False, Deadline(time.monotonic, RECORD_WAIT_S)
-                elif is_last_wait:
+                self.denial = error
+            if is_last_wait:
+                if not (may_retry and is_caused_by_nesting(self.denial)):
                     return None
+                may_retry = await self._wait_for_record()
+
+    async def _wait_for_record(self) -> bool:
+        """Outwait a host that cannot run the job, and is creating its record. Return whether there was one."""
+        path = to_record_path(self.jobs[0])
+        with suppress(NotAllowed):
+            return bool(await markers.find_start(self._client, path)) and await self._client.wait_free(
+                path, RECORD_WAIT_S
+            )
+        return False
 
     async def _has_started_recently(self) -> bool:
         with suppress(NotAllowed):  # the claims that follow report this

@@ -61,8 +61,8 @@ def _search(function: Callable[..., object]) -> str | None:
     original = inspect.unwrap(function, stop=wrappers.append)
     layers = set(map(id, [*wrappers, original]))
     variables = original.__globals__ | read_defining_locals(original.__code__)
-    if id(variables.get(original.__name__)) in layers:
-        return None  # a function that already has its name is getting a second, locked version on purpose
+    if not layers.isdisjoint(map(id, variables.values())):
+        return None  # a function that already has a name is getting a second, locked version on purpose
     scopes = [variables]
     if "django.dispatch" in sys.modules and original.__code__.co_flags & inspect.CO_VARKEYWORDS:  # as every receiver
         scopes += [vars(module).copy() for name, module in sys.modules.copy().items() if name.endswith(".signals")]

@@ -15,20 +15,22 @@ lazy from multiprocessing import process
 
 from ....platforms.modules import is_importing
 
-_VARIABLES: Final = ("LESSOR_ENDPOINTS", "LESSOR_NAMESPACE", "LESSOR_KEY", "LESSOR_SECRET", "LESSOR_SECRET_FILE")
+VARIABLES: Final = ("LESSOR_ENDPOINTS", "LESSOR_NAMESPACE", "LESSOR_KEY", "LESSOR_SECRET", "LESSOR_SECRET_FILE")
 
 bequests: Final[list[object]] = []
 """What other modules have for a worker. Each is pickled as the worker starts, and takes effect as it is loaded."""
 
-_inherited_variables: Final[set[str]] = set()
+fixed_variables: Final[set[str]] = set()
+"""In a worker, those that no import may change."""
+
 _setups: Final[list[None]] = []
 
 
-class _Inheritance:
+class Inheritance:
     """Reads the settings as a worker starts. They arrive after its main module has run, but before any other."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _receive, ({name: os.environ[name] for name in _VARIABLES if name in os.environ}, *bequests)
+        return _receive, ({name: os.environ[name] for name in VARIABLES if name in os.environ}, *bequests)
 
 
 class _WorkerEnviron(os._Environ[str] if TYPE_CHECKING else os._Environ):  # type: ignore[misc]
@@ -38,25 +40,18 @@ class _WorkerEnviron(os._Environ[str] if TYPE_CHECKING else os._Environ):  # typ
     """
 
     def __setitem__(self, name: str, value: str) -> None:
-        if name not in _inherited_variables or not is_importing():
+        if name not in fixed_variables or not is_importing():
             super().__setitem__(name, value)
 
 
-def _receive(variables: dict[str, str], *_: object) -> _Inheritance:
-    for name in _VARIABLES:
+def _receive(variables: dict[str, str], *_: object) -> Inheritance:
+    for name in VARIABLES:
         os.environ.pop(name, None)
     os.environ.update(variables)
-    _inherited_variables.update(variables)
-    if variables and type(os.environ) is os._Environ:
+    fixed_variables.update(variables)
+    if fixed_variables and type(os.environ) is os._Environ:
         os.environ.__class__ = _WorkerEnviron
-    return _Inheritance()  # for the worker's own workers
-
-
-def pass_settings_to_workers() -> None:
-    """Let every worker that starts from now on inherit the settings, even if its `Process` already exists."""
-    existing = process._dangling.data.copy()  # type: ignore[attr-defined]  # other threads may be adding some
-    for each in filter(None, [process.current_process(), *[reference() for reference in existing]]):
-        each._config.setdefault("lessor", _Inheritance())  # type: ignore[union-attr]
+    return Inheritance()  # for the worker's own workers
 
 
 def is_starting() -> bool:

@@ -18,7 +18,7 @@ from ....transport.local.endpoint import PREFIX, find_directory, parse_endpoints
 from ....transport.security.keys import is_key_text
 from ...logs import log
 from ...warnings import is_first_warning
-from .inheritance import bequests, is_repeating_parent
+from .inheritance import VARIABLES, bequests, fixed_variables, is_repeating_parent
 
 ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
 """The environment variable that names the nodes and, in a URL, the namespace."""
@@ -81,7 +81,9 @@ class _Connection(Protocol):
     @property
     def is_closed(self) -> bool: ...
 
-    def list_tokens(self) -> list[int]: ...
+    def has_claims(self) -> bool: ...
+
+    def begin_shutdown(self) -> None: ...
 
 
 _NO_SETTINGS: Final = Settings()
@@ -96,6 +98,9 @@ _inherited: Settings | None = None
 
 _parents_places: list[Location] = []
 """In such a worker, the places that its parent's clients took from the settings."""
+
+_parents_refusal = ""
+"""Why that parent would have refused a new client as it started the worker."""
 
 _test_clusters: list[tuple[str, str]] = []
 _inherited_test_clusters: list[tuple[str, str]] = []
@@ -319,7 +324,8 @@ def track_client(connection: _Connection, location: Location) -> None:
     """Keep the settings from moving away from a new client. Raise `BadRequest` if they have left another behind."""
     if location.took_endpoints or location.took_namespace:
         if [location] != _last_tracked:  # a process can have thousands of clients
-            _refuse_second_place(location, "a new client")
+            if refusal := (_parents_places and _parents_refusal) or _find_second_place(location, "a new client"):
+                raise BadRequest(refusal)
             for callback in on_move:
                 callback()
         _connected[connection], _last_tracked[:] = location, [location]
@@ -335,18 +341,19 @@ def _to_default_location(resolved: Settings) -> Location:
     return Location(resolved.endpoints, namespace, None, took_endpoints=True, took_namespace=True, is_default=True)
 
 
-def _refuse_second_place(new: Location, user: str) -> None:
+def _find_second_place(new: Location, user: str) -> str:
     def find_move(old: Location) -> str | None:
         if old.endpoints and new.endpoints and _differ(old.endpoints, new.endpoints):
             return _describe_move(old, Settings(new.endpoints), user) if new.took_endpoints else None
         return _describe_move(old, Settings(namespace=new.namespace), user) if new.took_namespace else None
 
-    if move := _find_among_open(find_move):
-        raise BadRequest(
-            f"the environment has changed: an open client {move}, so their locks would not exclude each other; set the "
-            "variables, or load the env file, before the first client is created, close that client first, or pass it "
-            "a URL with its own namespace"
-        )
+    if (move := _find_among_open(find_move)) is None:
+        return ""
+    return (
+        f"the environment has changed: an open client {move}, so their locks would not exclude each other; set the "
+        "variables, or load the env file, before the first client is created, close that client first, or pass it a "
+        "URL with its own namespace"
+    )
 
 
 def refuse_moving_clients(new: Settings) -> None:
@@ -362,7 +369,7 @@ def _find_among_open(find: Callable[[Location], str | None]) -> str | None:
     """Return the first result for an open client. An idle default client follows the settings, so it does not count."""
 
     def search() -> str | None:
-        places = {old for connection, old in _list_tracked() if not old.is_default or connection.list_tokens()}
+        places = {old for connection, old in _list_tracked() if not old.is_default or connection.has_claims()}
         return next(filter(None, map(find, places)), None)
 
     if search() is None:
@@ -390,18 +397,17 @@ def _describe_move(old: Location, new: Settings, user: str = "configure()") -> s
 
 class _Bequest:
     def __reduce__(self) -> tuple[Any, ...]:
-        settings, current = _find_configured(), None
-        with suppress(BadRequest):  # only a worker that uses lessor reports that
+        """Never raise: that would end the thread with which a pool replaces its workers, which may not use lessor."""
+        settings, refusal = _find_configured(), ""
+        with suppress(BadRequest):  # a worker reports that by itself
             parse_endpoints((resolved := resolve(settings)).endpoints or "")
-            current = _to_default_location(resolved)
-        if current is not None:  # the worker may repeat the line that has created a client, and get another place
-            _refuse_second_place(current, "a new worker")
+            refusal = _find_second_place(_to_default_location(resolved), "this worker")
         places = list({replace(old, key=None) for _, old in _list_tracked()})
-        place, test_clusters = (
+        place, clusters = (
             (settings.endpoints, settings.namespace, settings.key),
             _inherited_test_clusters + _test_clusters,
         )
-        return _inherit, (place, places, _split_variables.copy(), test_clusters)
+        return _inherit, (place, places, refusal, _split_variables.copy(), clusters)
 
 
 bequests.append(_Bequest())
@@ -410,6 +416,7 @@ bequests.append(_Bequest())
 def _inherit(
     place: tuple[str | None, str | None, str | None],
     places: list[Location],
+    refusal: str,
     split_variables: dict[str, tuple[str, str | None]],
     test_clusters: list[tuple[str, str]],
 ) -> None:
@@ -418,9 +425,15 @@ def _inherit(
     The worker has just imported the main module, which may have called `configure`. The parent made that call too, so
     whatever it has now is more recent.
     """
-    global _configured, _inherited  # noqa: PLW0603 - per-process state
-    _inherited_test_clusters[:], _parents_places[:] = test_clusters, places
+    global _configured, _inherited, _parents_refusal  # noqa: PLW0603 - per-process state
+    _inherited_test_clusters[:], _parents_places[:], _parents_refusal = test_clusters, places, refusal
+    fixed_variables.update(VARIABLES if places else ())
+    for connection, own in _list_tracked() if refusal else ():
+        if replace(own, key=None) not in places:  # the main module has created it again, but from the new environment
+            log.error("closing a client of this worker, because %s", refusal)
+            connection.begin_shutdown()
     _split_variables.update(split_variables)
+    _last_tracked.clear()
     if place != (None, None, None):
         _inherited = Settings(*place)
         if _configured is not None and (_configured.endpoints or _configured.namespace or _configured.key is not None):
@@ -449,7 +462,7 @@ def keep_parents_place(new: Settings) -> Settings:
         if move := _describe_move(old, new):
             raise BadRequest(
                 f"this worker's parent {move} as a module is imported, so their locks would not exclude each other; "
-                "import that module in the parent too, or call configure() in the pool's initializer"
+                "import that module in the parent too, or have the pool's initializer call configure() itself"
             )
     return new
 

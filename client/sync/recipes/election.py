@@ -8,6 +8,7 @@ from typing import Literal, Self
 from ....core.text import format_name
 from ...durations import Duration
 from ...resources import Name
+from ...shared.acquire_options import pick_options
 from ...shared.arguments import check_name_and_ttl, subpath
 from ...shared.participants import find_leader, list_candidates
 from ...shared.recipes import Leader
@@ -109,18 +110,7 @@ class Election(Recipe):
         keeper: Literal["process"] | None = None,
     ) -> Leadership:
         """Wait to become the leader, and publish `value`. See `Client.acquire` for the arguments and exceptions."""
-        lease = self._client.acquire(
-            self._name,
-            ttl=self._ttl,
-            timeout=timeout,
-            data=value,
-            holder=holder,
-            auto_renew=auto_renew,
-            max_hold=max_hold,
-            progress_timeout=progress_timeout,
-            on_lost=on_lost,
-            keeper=keeper,
-        )
+        lease = self._client.acquire(self._name, ttl=self._ttl, data=value, **pick_options(locals()))
         return Leadership(lease)
 
     def try_campaign(
@@ -142,18 +132,7 @@ class Election(Recipe):
         ...     print(election.try_campaign(holder="two"))
         None
         """
-        lease = self._client.try_acquire(
-            self._name,
-            ttl=self._ttl,
-            data=value,
-            holder=holder,
-            auto_renew=auto_renew,
-            max_hold=max_hold,
-            progress_timeout=progress_timeout,
-            on_lost=on_lost,
-            keeper=keeper,
-            timeout=timeout,
-        )
+        lease = self._client.try_acquire(self._name, ttl=self._ttl, data=value, **pick_options(locals()))
         return None if lease is None else Leadership(lease)
 
     def leader(self, *, timeout: Duration | None = None) -> Leader | None:

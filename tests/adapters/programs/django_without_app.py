@@ -9,7 +9,9 @@ import lessor
 
 lessor.configure(sys.argv[1], sys.argv[2])
 with lessor.lock("x"):
-    outcome = {"imported early": [name for name in sys.modules if name.startswith(("django", "lessor.adapters"))]}
+    outcome = {
+        "imported early": [name for name in sys.modules if name.startswith(("django", "lessor.adapters.django"))]
+    }
 
 import django  # noqa: E402 - the client exists before Django is set up
 from django.conf import settings  # noqa: E402

@@ -59,10 +59,15 @@ SCENES = {
         "BadRequest",
         {"module": SHOP, "main": "lessor.lock('x').locked()"},
     ),
+    "only the worker sets a variable": ("shop", {"module": SET("shop")}),
+    "only the worker sets a variable, and the parent has locked": (
+        "default",
+        {"module": SET("shop"), "main": "lessor.lock('x').locked()"},
+    ),
     "a client stays behind": ("BadRequest", {"top": "client = lessor.connect()", "main": SET("eu")}),
     "a lock at the top": ("LockMisused", {"top": "lessor.lock('x', holder='report').acquire()"}),
-    "a try at the top": ("LockMisused", {"top": "lessor.lock('x').acquire(blocking=False) or sys.exit()"}),
-    "a lock in a module": ("LockMisused", {"module": "lessor.lock(('x', 1)).acquire()", "main": "import jobs"}),
+    "a try at the top": ("default", {"top": "IS_FIRST = lessor.lock('x').acquire(blocking=False)"}),
+    "a lock in a module": ("LockMisused", {"module": "lessor.lock(('x', 1)).acquire()", "top": "import jobs"}),
     "a released lock at the top": (
         "default",
         {"top": "with lessor.lock('x'): pass", "main": "lessor.lock('y').acquire()"},
@@ -91,3 +96,9 @@ def test_a_worker_locks_where_its_parent_would_or_is_refused(secure_node, tmp_pa
         assert done.stdout.strip() == expected, done.stderr
     else:
         assert (done.stdout, f"lessor.{expected}: " in done.stderr) == ("", True), done.stderr
+
+
+def test_the_hook_imports_nothing_under_the_import_lock():
+    """Another thread could be halfway through the same import, and waiting for that lock."""
+    program = "import sys, lessor, multiprocessing.util; print(*[each for each in sys.modules if 'lessor.' in each])"
+    assert subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout == "\n"

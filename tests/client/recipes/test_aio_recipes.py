@@ -10,7 +10,7 @@ import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, Unavailable
 from lessor.actors.embedded import Embedded
 from lessor.client.aio.recipes import barrier
-from lessor.client.shared import recipes
+from lessor.client.shared.deadline import Deadline
 from lessor.recipes import SKIPPED, LeadershipChanged, aio
 
 from ...support.tiers import mostly_slow
@@ -228,7 +228,7 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
     """P9: one used to take the round that the other had erased for an opened one."""
     leave_s = 123.0
     ends: list[bool] = []
-    monkeypatch.setattr(recipes.Deadline, "expired", property(lambda _: bool(ends)))
+    monkeypatch.setattr(Deadline, "expired", property(lambda _: bool(ends)))
     monkeypatch.setattr(barrier, "LEASE_CHECK_INTERVAL_S", 0.05)
     monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
 

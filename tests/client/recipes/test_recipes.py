@@ -9,7 +9,8 @@ import pytest
 
 import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, NotHeldError, Unavailable
-from lessor.client.shared import recipes
+from lessor.client.shared import participants
+from lessor.client.shared.deadline import Deadline
 from lessor.client.sync.recipes import barrier
 from lessor.recipes import LeadershipChanged
 from lessor.testing import Cluster
@@ -301,7 +302,7 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
 ) -> None:
     """P9: he took the round, which the other had erased as one that all had left, for one that had been opened."""
     over, given_up, left, leave_s = threading.Event(), threading.Event(), threading.Event(), 123.0
-    monkeypatch.setattr(recipes.Deadline, "expired", property(lambda _: over.is_set()))
+    monkeypatch.setattr(Deadline, "expired", property(lambda _: over.is_set()))
     monkeypatch.setattr(barrier, "LEASE_CHECK_INTERVAL_S", 0.05)
     monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
     acquire, try_acquire, acquire_of_other = one.acquire, one.try_acquire, other.acquire
@@ -338,7 +339,7 @@ def test_a_party_that_lost_its_position_is_not_let_through_when_the_round_is_era
 ) -> None:
     """P9: an erased round looks like an opened one."""
     monkeypatch.setattr(barrier, "LEASE_CHECK_INTERVAL_S", SOON_S)
-    acquire, entries, seen, may_open = one.acquire, [], [], recipes.may_open_gate
+    acquire, entries, seen, may_open = one.acquire, [], [], participants.may_open_gate
 
     def record_check(event: Any) -> bool:
         seen.append(getattr(event, "token", 0))

@@ -39,11 +39,11 @@ def _set(name, value):
     return lambda module, assign: assign(module, name, value)
 
 
-def _hide(*prefixes, logger="log"):
+def _hide(*prefixes):
     def is_shown(record):
         return not record.getMessage().startswith(prefixes)
 
-    return lambda module, assign: assign(getattr(module, logger), "filters", [is_shown])
+    return lambda module, assign: assign(getattr(module, "lock_log", None) or module.log, "filters", [is_shown])
 
 
 def _stall_next_vote(module, assign):
@@ -68,9 +68,7 @@ ADJUSTMENTS = {
         "lessor.actors.node": _set("STOP_TIMEOUT_S", PATIENCE_S),
     },
     "progress": {
-        "lessor.client.shared.engine.progress_log": _hide(
-            "waiting for the lock service", "cannot watch", "watching", logger="lock_log"
-        ),
+        "lessor.client.shared.engine.progress_log": _hide("waiting for the lock service", "cannot watch", "watching"),
         "lessor.cli.commands.lock.acquire": _set("FIRST_WARNING_MS", 1000 * PATIENCE_S),
         "lessor.cli.polling": _set("PROGRESS_INTERVAL_S", PATIENCE_S),
         # An embedded node reports a stall in the same log that a test searches for its client's warnings.
