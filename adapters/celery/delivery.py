@@ -15,14 +15,12 @@ class Successor(NamedTuple):
         whole_call: the same with all its arguments, if they can be compared.
         options: the hash of its options, unless it expires, or they cannot be compared.
         is_delayed: it is due later.
-        is_under_lock: the task held its lock when it made the call, which a base class may send only later.
     """
 
     call: Call
     whole_call: Call | None
     options: str | None
     is_delayed: bool
-    is_under_lock: bool
 
 
 class Plan(NamedTuple):
@@ -34,7 +32,7 @@ class Plan(NamedTuple):
 
     call: Call
     must_send: bool
-    key: tuple[Call, str, bool] | None = None
+    key: tuple[Call, str] | None = None
 
 
 @dataclass
@@ -55,7 +53,7 @@ class Delivery:
     whole_call: Call | None = None
     lease: Lease | None = None
     is_settled: bool = False
-    successors: dict[tuple[Call, str, bool], str] = field(default_factory=dict)
+    successors: dict[tuple[Call, str], str] = field(default_factory=dict)
     followers: set[Call] = field(default_factory=set)
 
     def has_lock(self) -> bool:
@@ -71,10 +69,8 @@ class Delivery:
         assert self.call is not None
         call, whole_call, key = successor.call, successor.whole_call, None
         # Only the lock keeps an earlier successor from starting.
-        if whole_call is not None and successor.options is not None and successor.is_under_lock:
-            # With "start", a call that is sent after the run may follow a commit that an earlier successor has missed.
-            is_late = not (keeps_name or self.has_lock())
-            key = whole_call._replace(scope=call.scope), successor.options, is_late
+        if whole_call is not None and successor.options is not None and self.has_lock():
+            key = whole_call._replace(scope=call.scope), successor.options
             if key in self.successors:
                 raise Duplicate(self.successors[key])
         if successor.is_delayed:  # or each further call would start another chain of successors

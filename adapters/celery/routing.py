@@ -7,11 +7,6 @@ the result backend has already been told.
 from collections.abc import Callable
 from typing import Any, Self
 
-from celery import Task
-
-type Publish = Callable[..., Any]
-"""Sends one message, given the option `router`."""
-
 
 class Interceptor:
     """A router that passes the options of its first message to `on_routed`, which may change them or raise.
@@ -25,8 +20,6 @@ class Interceptor:
         self._on_routed: Callable[[dict[str, Any]], None] | None = on_routed
         self._on_missed = on_missed
         self.has_routed = False
-        self.send_late: Callable[[Publish], Any] | None = None
-        """Set this if a base class has put off the sending, to be given the message when its time has come."""
 
     def __enter__(self) -> Self:
         return self
@@ -43,26 +36,3 @@ class Interceptor:
             if self._on_routed is None:  # in another thread, the block may also have ended meanwhile
                 self._on_missed()
         return routed
-
-
-class _LastBase(Task):
-    """Comes just before `Task`, where it gets the calls that other base classes have put off, as until a commit."""
-
-    def apply_async(self, *args: Any, **options: Any) -> Any:
-        apply_async, interceptor = super().apply_async, options.get("router")
-        if isinstance(interceptor, Interceptor) and interceptor.send_late is not None:
-            return interceptor.send_late(lambda router: apply_async(*args, **options | {"router": router}))
-        return apply_async(*args, **options)
-
-
-def add_last_base(cls: type, after: type) -> None:
-    """Give a task's class that base, if a class that follows `after` could put off the sending.
-
-    Inheriting it would not do, since Python would then put it ahead of those classes. A metaclass could move it, but
-    would conflict with theirs.
-    """
-    order = cls.__mro__
-    later = order[order.index(after) + 1 : order.index(Task)]
-    if any("apply_async" in vars(each) for each in later) and later[-1] is not _LastBase:
-        earlier = [base for base in cls.__bases__ if order.index(base) < order.index(Task)]
-        cls.__bases__ = (*earlier, _LastBase, *cls.__bases__[len(earlier) :])

@@ -11,6 +11,7 @@ import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from contextvars import copy_context
 from decimal import Decimal
 from unittest.mock import Mock
 
@@ -695,15 +696,43 @@ def combine(*bases):
 @pytest.mark.parametrize(
     "make_base",
     [
-        lambda: combine(Deferred, Unique),
         lambda: combine(Unique, Deferred),
-        lambda: combine(Unique, Deferred, abc.ABC),
         lambda: combine(Unique, DeferringMixin, celery.Task),
         lambda: combine(combine(Unique, Deferred), Unrelated),
         lambda: combine(combine(Unique, Unrelated), Deferred),
     ],
 )
-def test_a_call_that_a_base_class_puts_off_is_compared_when_it_is_sent(site, caplog, make_base):
+def test_a_call_that_a_later_base_class_puts_off_is_refused_and_never_sent(site, make_base):
+    task = site.define(base=make_base(), sends=[])
+    with pytest.raises(lessor.BadRequest, match=r"task export .*Deferr.* before Unique"):
+        task.delay("north")
+    with pytest.raises(lessor.BadRequest, match="before Unique"):
+        task.sends.pop()()  # the caller has caught the error, and commits
+    assert (site.count(), site.holders()) == (0, [])
+
+
+def test_the_order_that_the_refusal_and_the_manual_advise_drops_duplicates(site):
+    site.app.task_cls = Deferred
+    with pytest.raises(lessor.BadRequest) as caught:
+        site.define(base=combine(Unique, site.app.Task), name="refused", sends=[]).delay("north")
+    advice, names = re.search(r"`(class .*?)`", str(caught.value))[1], {"app": site.app, "Unique": Unique}
+    assert advice in manual_text()
+    exec(f"{advice}: pass", names)
+    task = site.define(base=names["AppUnique"], sends=[])
+    task.delay("north"), task.delay("north")
+    assert len({each().id for each in task.sends}) == site.count() == 1
+
+
+@pytest.mark.parametrize(
+    "make_base",
+    [
+        lambda: combine(Deferred, Unique),
+        lambda: combine(Deferred, Unique, abc.ABC),
+        lambda: combine(DeferringMixin, Unique),
+        lambda: combine(Deferred, combine(Unique, Unrelated)),
+    ],
+)
+def test_a_call_that_an_earlier_base_class_puts_off_is_compared_when_it_is_sent(site, caplog, make_base):
     task = site.define(base=make_base(), sends=[])
     forget_warnings()
     for store in ["rolled back", "north", "north", "south"]:
@@ -721,7 +750,7 @@ def test_a_call_that_is_put_off_counts_with_the_arguments_and_headers_of_its_sen
         return celery.Celery.send_task(site.app, *args, **options | {"headers": {"tenant": tenant}})
 
     monkeypatch.setattr(site.app, "send_task", send_task)
-    task, stores, ids = site.define(base=combine(Unique, Deferred), sends=[]), ["north"], []
+    task, stores, ids = site.define(base=combine(Deferred, Unique), sends=[]), ["north"], []
     task.delay(stores), task.delay(["north"]), task.delay(["north"]), task.delay(["north"])
     stores.append("south")
     for tenant, each in zip(["acme", "acme", "globex", "acme"], task.sends, strict=True):  # noqa: B007 - read above
@@ -731,9 +760,20 @@ def test_a_call_that_is_put_off_counts_with_the_arguments_and_headers_of_its_sen
 
 @pytest.mark.parametrize("options", [{"task_id": "7"}, {"link": celery.signature("other")}])
 def test_an_awaited_call_that_is_put_off_is_always_sent(site, options):
-    task = site.define(base=combine(Unique, Deferred), sends=[])
+    task = site.define(base=combine(Deferred, Unique), sends=[])
     task.delay("north"), task.apply_async(("north",), **options)
     assert len({each().id for each in task.sends}) == site.count() == 2
+
+
+def test_a_retry_that_a_later_base_class_puts_off_is_not_lost(site):
+    def export(store):
+        raise task.retry(countdown=0)
+
+    task = site.define(export, base=combine(Unique, Deferred), sends=[])
+    site.app.send_task("export", ["north"])
+    assert site.deliver()[0] == "RETRY"
+    task.sends.pop()()
+    assert site.count() == 1
 
 
 def test_a_call_whose_result_is_returned_before_its_sending_is_always_sent(site, caplog):
@@ -749,25 +789,27 @@ def test_a_call_whose_result_is_returned_before_its_sending_is_always_sent(site,
     assert caplog.text.count("duplicates of the task export are not dropped") == 1
 
 
-def test_a_call_that_is_sent_past_the_other_base_classes_causes_a_warning(site, caplog):
-    class Direct(Deferred):
-        def apply_async(self, *args, **options):
-            self.sends.append(functools.partial(celery.Task.apply_async, self, *args, **options))
+def test_a_send_task_that_puts_off_the_sending_causes_a_warning_since_no_order_would_help(site, caplog, monkeypatch):
+    def send_task(*args, **options):
+        sends.append(functools.partial(celery.Celery.send_task, site.app, *args, **options))
 
-    task = site.define(base=combine(Unique, Direct), sends=[])
+    monkeypatch.setattr(site.app, "send_task", send_task)
+    task, sends = site.define(), []
     forget_warnings()
     task.delay("north"), task.delay("north")
-    assert len({each().id for each in task.sends}) == site.count() == 2
-    assert caplog.text.count("list that class before Unique") == 1
+    assert len({each().id for each in sends}) == site.count() == 2
+    assert caplog.text.count("duplicates of the task export are not dropped") == 1
 
 
-@pytest.mark.parametrize("send", [lambda late: late(), elsewhere], ids=["here", "another thread"])
+@pytest.mark.parametrize(
+    "send", [lambda late: late(), lambda late: elsewhere(copy_context().run, late)], ids=["here", "another thread"]
+)
 def test_a_successor_that_is_put_off_is_no_duplicate_of_its_caller(site, send):
     def export(store):
         task.delay(store)
         send(task.sends.pop())
 
-    task = site.define(export, base=combine(Unique, Deferred), sends=[])
+    task = site.define(export, base=combine(Deferred, Unique), sends=[])
     task.delay("north")
     task.sends.pop()()
     for _ in range(3):
@@ -775,17 +817,13 @@ def test_a_successor_that_is_put_off_is_no_duplicate_of_its_caller(site, send):
 
 
 @pytest.mark.parametrize("options", [{"unique_until": "end"}, {"unique_until": "start", "unique_on": ["store"]}])
-def test_equal_successors_that_are_sent_after_the_run_are_one(site, options):
-    class Atomic(Deferred):
-        def __call__(self, *args, **kwargs):
-            super().__call__(*args, **kwargs)
-            while self.sends:  # as a commit does, after the run's lock has been released
-                self.sends.pop(0)()
-
+def test_equal_successors_that_are_sent_as_the_function_commits_are_one(site, options):
     def export(store):
         task.delay(store), task.delay(store)
+        while task.sends:
+            task.sends.pop(0)()
 
-    task = site.define(export, base=combine(Unique, Atomic), sends=[], **options)
+    task = site.define(export, base=combine(Deferred, Unique), sends=[], **options)
     task.delay("north")
     task.sends.pop()()
     for _ in range(3):
@@ -804,7 +842,7 @@ def test_with_start_a_successor_that_is_sent_after_the_run_does_not_share_an_ear
         task.sends.pop()()
         task.delay(store)
 
-    task = site.define(export, base=combine(Unique, Atomic), sends=[], unique_until="start")
+    task = site.define(export, base=combine(Atomic, Unique), sends=[], unique_until="start")
     task.delay("north")
     task.sends.pop()()
     assert (site.deliver()[0], site.count()) == ("SUCCESS", 1)
@@ -823,20 +861,8 @@ def test_a_base_class_may_send_a_successor_at_once_and_return_nothing(site):
     assert (site.deliver()[0], site.count()) == ("SUCCESS", 1)
 
 
-def test_classes_that_have_gained_the_same_bases_in_different_steps_can_be_combined():
-    class Logging(celery.Task):
-        pass
-
-    in_steps, at_once = combine(combine(Unique, Unrelated), Logging), combine(Unique, Unrelated, Logging)
-    assert issubclass(combine(in_steps, at_once), Logging)
-
-
-def test_the_base_classes_keep_their_order():
-    class Late:
-        """It follows `Task`, so its attributes must not take effect."""
-
-    bases = [Unique, Deferred, celery.Task, Late]
-    assert [each for each in combine(Unique, Deferred, Late).__mro__ if each in bases] == bases
+def test_the_bases_of_a_class_stay_as_they_were_written():
+    assert combine(Unique, Unrelated).__bases__ == (Unique, Unrelated)
 
 
 # --- names and mistakes ----------------------------------------------------------------------------------------------
