@@ -44,3 +44,13 @@ def test_the_first_lock_of_a_process_sees_its_writes(namespace_url: str, mode: s
     """An import installs the check, so it must not wait until the release asks for the writes."""
     options = ("-X", f"lazy_imports={mode}")
     assert run_program("django_first_lock.py", namespace_url, options=options) == "LockMisused"
+
+
+@pytest.mark.slow
+def test_once_in_a_task_does_not_wait_for_the_shared_thread_but_sees_its_own_transactions(namespace_url: str) -> None:
+    assert run_program("django_busy_thread.py", namespace_url) == {
+        "under async_to_sync in atomic": "refused",
+        "in a request's transaction": "refused",
+        "beside another task's call": "ran",
+        "beside its request's call": "ran",
+    }
