@@ -19,7 +19,7 @@ from ..runtime import green, sigterm
 from ..sansio.spread.host import Run, Terms
 from ..sansio.spread.problems import Problem
 from ..shared.decorators.functions import ensure_finished
-from ..shared.spread.databases import closing_django_connections, own_flask_sessions
+from ..shared.spread.databases import closing_django_connections, own_flask_sessions, refusing_callers_queries
 from ..shared.spread.spread_host import CHECK_S, MEMBER_EVENTS, PLAN_EVENTS, SpreadHost, start_thread
 from .connection import BlockingConnection
 from .lease import Lease
@@ -47,6 +47,10 @@ class SpreadRunner(SpreadHost):
         if running_loop_id() is not None:
             log.warning("lessor.spread blocks this thread's event loop; in a coroutine, use lessor.aio.spread")
         self._connection.ensure_running()
+        with refusing_callers_queries(self._cleanup_failures.add):
+            self._take_part(until)
+
+    def _take_part(self, until: threading.Event | None) -> None:
         try:
             self._register()
             sigterm.add(self)

@@ -26,6 +26,18 @@ from ...errors import LockMisused
 type OnError = Callable[[BaseException], None]
 
 _commit_check: ContextVar[Callable[[Any], None] | None] = ContextVar("lessor_commit_check", default=None)
+_is_in_spread: ContextVar[bool] = ContextVar("lessor_is_in_spread", default=False)
+
+
+@contextmanager
+def refusing_callers_queries(on_error: OnError) -> Iterator[None]:
+    """Keep `own_flask_sessions` blocks from updating or deleting rows through the caller's Flask-SQLAlchemy sessions.
+
+    Enter this around the whole spread, because listeners cannot change safely while its threads use a session.
+    """
+    with ExitStack() as cleanups:
+        _attempt(partial(_watch_queries, cleanups, on_error), on_error)
+        yield
 
 
 @contextmanager
@@ -35,6 +47,7 @@ def own_flask_sessions(on_error: OnError) -> Iterator[None]:
     Their commits raise LockMisused while a session of the caller has modified objects.
     """
     pid, cleanups = os.getpid(), ExitStack()
+    cleanups.callback(_is_in_spread.reset, _is_in_spread.set(True))
     _attempt(partial(_watch_commits, cleanups), on_error)
     _attempt(partial(_separate_sessions, cleanups, on_error), on_error)
     try:
@@ -85,9 +98,31 @@ def _separate_sessions(cleanups: ExitStack, on_error: OnError) -> None:
         cleanups.callback(variable.set, own)  # this runs first, in case the block has left another context pushed
 
 
+def _watch_queries(cleanups: ExitStack, on_error: OnError) -> None:
+    for registry in _find_used_registries():
+        if isinstance(session := registry(), sys.modules["sqlalchemy.orm"].Session):  # not a test's stand-in
+            event, listener = (
+                sys.modules["sqlalchemy"].event,
+                (session, "do_orm_execute", partial(_check_query, registry)),
+            )
+            event.listen(*listener)
+            cleanups.callback(_attempt, partial(event.remove, *listener), on_error)
+
+
+def _check_query(registry: Any, state: Any) -> None:
+    if not (_is_in_spread.get() and (state.is_update or state.is_delete)):
+        return
+    if not (registry.has() and registry() is state.session):  # a custom `scopefunc` may share it on purpose
+        raise LockMisused(
+            "this query belongs to the session of spread's caller, so `db.session.commit()` would not save its "
+            "changes, because each handler, and the list's function, has a session of its own; build the query there, "
+            "from objects that were loaded there"
+        )
+
+
 def _watch_commits(cleanups: ExitStack) -> None:
     """Have the sessions that are created in this context check the caller's sessions whenever they commit."""
-    registries = [each for each in map(_get_registry, _find_extensions()) if each is not None and each.has()]
+    registries = _find_used_registries()
     for registry in registries:
         if not isinstance(registry.createfunc, _WatchingFactory):
             registry.createfunc = _WatchingFactory(registry.createfunc)
@@ -135,6 +170,11 @@ def _has_modified_objects(session: Any) -> bool:
     except RuntimeError, KeyError:  # another handler is changing or flushing one of them
         return True
     return has_changes or bool(getattr(session.get_transaction(), "_dirty", None))
+
+
+def _find_used_registries() -> list[Any]:
+    """Return the registries that have a session for the current scope."""
+    return [each for each in map(_get_registry, _find_extensions()) if each is not None and each.has()]
 
 
 def _get_registry(extension: Any) -> Any:

@@ -184,6 +184,71 @@ def load_entries(site, count):
     return site.Entry.query.all()
 
 
+@pytest.mark.parametrize("has_own_context", [False, True])
+@pytest.mark.parametrize("options", [{}, {"scopefunc": threading.get_ident}], ids=["by context", "by thread"])
+def test_a_write_through_the_callers_query_is_refused_only_during_the_spread(
+    client, make_site, options, has_own_context
+):
+    def write():
+        with site.app.app_context() if has_own_context else nullcontext():
+            for attempt in (partial(query.update, {"position": 1}), query.delete):
+                with pytest.raises(lessor.LockMisused, match="build the query"):
+                    attempt()
+            site.Entry.query.update({"position": 2})
+            site.db.session.commit()
+            return query.count()
+
+    site = make_site(session_options=options)
+    with site.app.app_context():
+        load_entries(site, 1)
+        query = site.Entry.query
+        assert spread(client, [0], write) == [1]
+        assert list(site.db.session().dispatch.do_orm_execute) == []
+        assert query.filter_by(position=2).delete() == 1
+
+
+def test_a_write_through_a_dynamic_relationship_of_the_callers_object_is_refused(client, site):
+    class Feed(site.db.Model):
+        id = site.db.Column(site.db.Integer, primary_key=True)
+        entries = site.db.relationship(site.Entry, primaryjoin="Feed.id == foreign(Entry.position)", lazy="dynamic")
+
+    def write():
+        with pytest.raises(lessor.LockMisused, match="build the query"):
+            feed.entries.delete()
+
+    with site.app.app_context():
+        site.db.create_all()
+        site.db.session.add(feed := Feed(id=1))
+        site.db.session.commit()
+        assert spread(client, [0], write) == [None]
+
+
+def test_a_session_that_is_shared_on_purpose_saves_the_callers_query(client, make_site):
+    def write():
+        query.update({"position": 1})
+        site.db.session.commit()
+
+    site = make_site(session_options={"scopefunc": lambda: None})
+    with site.app.app_context():
+        load_entries(site, 1)
+        query = site.Entry.query
+        assert (spread(client, [0], write), query.one().position) == ([None], 1)
+
+
+def test_a_write_through_the_callers_query_is_refused_in_the_lists_function(client, site):
+    def list_shards():
+        try:
+            query.delete()
+        except lessor.LockMisused as error:
+            errors.append(error)
+        return [0]
+
+    with site.app.app_context():
+        query, errors = site.Entry.query, []
+        spread(client, list_shards, lambda: None)
+    assert errors
+
+
 def test_commits_that_would_miss_the_callers_objects_raise(client, site):
     handlers, commits, statements = 4, 50, []
 
