@@ -22,7 +22,8 @@ ResourceSpec = Name | Resource | Iterable[Resource]
 _ID_HINT: Final = 'to lock an object, use its ID, as in ("accounts", account.id)'
 """Never suggest `str`: two objects for one account can print differently, and would then take different locks."""
 
-_NO_NAME: Final = "no name given; use `write()` or `read()` to lock the whole namespace"
+_NO_NAME: Final = "no name given; if a list of names can be empty, check for that first, and skip the lock"
+"""Never suggest `write()`: a program that has nothing to lock would then block the whole namespace."""
 
 _EXAMPLE_NAMES_MAX: Final = 4
 """An error repeats a list of up to this many names in its advice."""

@@ -87,6 +87,12 @@ from .results import RECORD_KINDS
 KEY_NAME_PATTERN: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._@-]{0,63}")
 """Valid key names. They are also used as file names."""
 
+LOCK_THE_PARENT: Final = (
+    "lock their parent instead, which covers every path below it. Names without a parent need one in every program "
+    "that locks them"
+)
+"""The advice for too many resources. The limit cannot rise, because released clients decode no more in a listing."""
+
 
 def check_operation(operation: Operation) -> None:
     """Validate an operation's names, sizes, counts and durations. Its fields may contain arbitrary values."""
@@ -328,7 +334,8 @@ def _check_claim(claim: Claim) -> None:
     check_namespace(claim.namespace)
     count, wants_all_free = len(claim.resources), False
     if not 1 <= count <= limits.RESOURCES_PER_CLAIM_MAX:
-        raise BadRequest(f"a claim must have 1 to {limits.RESOURCES_PER_CLAIM_MAX} resources, got {count}")
+        advice = f"; {LOCK_THE_PARENT}" if count else ""
+        raise BadRequest(f"a claim must have 1 to {limits.RESOURCES_PER_CLAIM_MAX} resources, got {count}{advice}")
     for resource in claim.resources:
         check_resource(resource)
         wants_all_free |= resource.count == ALL_FREE

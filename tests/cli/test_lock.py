@@ -59,6 +59,12 @@ def test_lock_exits_with_the_code_of_the_command(service: str) -> None:
 
 
 @pytest.mark.slow
+def test_too_many_names_are_refused_with_the_advice_to_lock_their_parent(service: str) -> None:
+    result = run_process(*lock(service, "--path", *[f"stock/{number}" for number in range(65)]), "echo", "ran")
+    assert (result.code, result.out, "lock their parent" in result.err) == (exit_codes.USAGE, "", True)
+
+
+@pytest.mark.slow
 def test_a_name_that_starts_with_a_dash_can_be_locked_and_shown(service: str, client: lessor.Client, run: Run) -> None:
     result = run_process(
         "lock", "--endpoints", service, "--", "-x", "--", "sh", "-c", 'echo "$LESSOR_LOCK_NAME" "$@"', "--"

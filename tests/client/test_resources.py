@@ -95,8 +95,9 @@ def test_an_invalid_claim_is_refused_before_it_is_sent(want: Any) -> None:
 
 @pytest.mark.parametrize("nothing", [[], (), iter(())], ids=["list", "tuple", "iterator"])
 def test_an_empty_list_does_not_mean_the_whole_namespace(nothing: Any) -> None:
-    with pytest.raises(BadRequest, match="no name given"):
+    with pytest.raises(BadRequest, match="no name given") as caught:
         to_resources(nothing)
+    assert "namespace" not in str(caught.value)
 
 
 def test_lock_all_refuses_a_single_text() -> None:

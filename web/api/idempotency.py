@@ -32,6 +32,7 @@ from ...core import limits
 from ...core.bookkeeping import is_marker, make_marker
 from ...core.text import format_name
 from ...core.wire.resources import Mode
+from ...core.wire.validation import LOCK_THE_PARENT
 from ..clients import ClientPool
 from ..errors import KeyReused, StillWaiting
 from .key_events import KeyEvents
@@ -338,7 +339,8 @@ class IdempotentAcquires:
         """Acquire a new lease, or return the token that was already granted for `key`."""
         if len(params.resources) >= limits.RESOURCES_PER_CLAIM_MAX:
             raise BadRequest(
-                f"a request with an Idempotency-Key may have at most {limits.RESOURCES_PER_CLAIM_MAX - 1} resources"
+                f"a request with an Idempotency-Key may have at most {limits.RESOURCES_PER_CLAIM_MAX - 1} resources; "
+                f"{LOCK_THE_PARENT}"
             )
         deadline = time.monotonic() + params.timeout
         has_claimed = False
