@@ -6,9 +6,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, cast
 
 from ..platforms.modules import get_loaded
+lazy from ..core.wire.resources import WRITE
 
 if TYPE_CHECKING:
-    from ..client.frameworks import DjangoChecks
+    from ..client.frameworks import DjangoChecks, Guard, WorkWatch
 
 
 def find_django() -> DjangoChecks | None:
@@ -22,6 +23,23 @@ def find_django() -> DjangoChecks | None:
 def _load(module: str) -> Any:
     """Unlike `lazy import`, this stays lazy under `-X lazy_imports=all`, where lessor's own imports are made eager."""
     return import_module(f".{module}", __package__)
+
+
+def guard(lease: Any) -> tuple[Guard, ...]:
+    if "django.db" not in sys.modules and "sqlalchemy.orm" not in sys.modules:
+        return ()
+    if WRITE not in [resource.mode for resource in lease.resources]:  # a reader or a semaphore guards no update
+        return ()
+    django = [_load("django.plain_locks").DjangoGuard()] if find_django() else []
+    return (*django, _load("sqlalchemy.plain_locks").SessionGuard(lease)) if _has_sessions() else tuple(django)
+
+
+def watch_work() -> WorkWatch | None:
+    return _load("sqlalchemy.activity").Watch() if _has_sessions() else None
+
+
+def _has_sessions() -> bool:
+    return hasattr(get_loaded("sqlalchemy.orm", "Session"), "get_transaction")
 
 
 def is_session_in_begin(value: Any) -> bool:

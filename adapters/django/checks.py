@@ -5,9 +5,8 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 
 from .once import refuse_once_in_task, refuse_once_in_thread
-from .plain_locks import find_uncommitted_write, guard_block
 
-__all__ = ["check_settings", "find_uncommitted_write", "guard_block", "refuse_once_in_task", "refuse_once_in_thread"]
+__all__ = ["check_settings", "refuse_once_in_task", "refuse_once_in_thread"]
 
 _APP = "lessor.adapters.django"
 

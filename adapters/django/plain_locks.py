@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from ...client.errors import LockMisused
+from ...client.frameworks import UncommittedWrite, ticks
 from ...client.shared.lease import BaseLease, was_released
 from ...core.text import format_name
 from ...core.wire.resources import WRITE
@@ -47,28 +48,33 @@ class _Blocks:
         self._blocks.clear()
 
 
-def guard_block(get_lease: Callable[[], BaseLease | None]) -> None:
-    # Without autocommit, a block may still commit its own work, so there only the release is checked.
-    for connection in filter(in_atomic_block, list_connections()):
-        if (blocks := _find_blocks(connection)) is None:
-            blocks = watch_writes(connection).checks[_Blocks] = _Blocks(connection.alias)
-        blocks.add(get_lease)
+class DjangoGuard:
+    """Watches the ORM's writes under one grant, or under one block of a cached lock."""
+
+    def __init__(self) -> None:
+        self._since_tick = next(ticks)
+
+    def guard_block(self, get_lease: Callable[[], BaseLease | None]) -> None:
+        # Without autocommit, a block may still commit its own work, so there only the release is checked.
+        for connection in filter(in_atomic_block, list_connections()):
+            if (blocks := _find_blocks(connection)) is None:
+                blocks = watch_writes(connection).checks[_Blocks] = _Blocks(connection.alias)
+            blocks.add(get_lease)
+
+    def find_uncommitted_write(self, lease: BaseLease) -> UncommittedWrite | None:
+        for alias, writes in get_written().items():
+            if writes.has_any_after(self._since_tick) and _is_exclusive(lease) and lease.held:
+                problem = f"does not last until the commit of a write to the database {alias!r}"
+                return UncommittedWrite(
+                    _make_error(f"the lock {format_name(lease.path)} {problem}"), writes.on_end.append
+                )
+        return None
 
 
 def mark_refused(connection: Any) -> None:
     """Tell the jobs that were called in this connection's transaction that it has kept their work from running."""
     if (blocks := _find_blocks(connection)) is not None:
         blocks.mark_refused()
-
-
-def find_uncommitted_write(lease: BaseLease) -> LockMisused | None:
-    for alias, writes in get_written().items():
-        if writes.has_any_after(lease._granted_at_tick) and _is_exclusive(lease) and lease.held:  # noqa: SLF001
-            return _make_error(
-                f"the lock {format_name(lease.path)} does not last until the commit of a write to the database "
-                f"{alias!r}"
-            )
-    return None
 
 
 def _find_blocks(connection: Any) -> _Blocks | None:
@@ -90,5 +96,5 @@ def _make_error(problem: str) -> LockMisused:
         f"{problem}, so an update could be lost; replace that lock with lessor.adapters.django.locked_transaction, or "
         "take it before the transaction begins and release it after the commit (with ATOMIC_REQUESTS, decorate the "
         "view with transaction.non_atomic_requests), or pass the whole locked function to transaction.on_commit, never "
-        "only its write"
+        "only its write; if the lock protects something else than rows, such as an API, pass guards_rows=False"
     )

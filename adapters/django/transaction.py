@@ -219,7 +219,6 @@ def _block(target: tuple[Resource, ...] | BaseLease, options: _Options) -> Itera
                 reserve_server(connection)
                 with advising_to_borrow(missing):
                     acquired = default_client.acquire(missing, options.ttl, options.wait)
-                acquired._django = None  # noqa: SLF001 - it ends with its transactions
             with hooks.leases.sharing(id(connection), resources, acquired, given) as pairs:
                 if not begins_first:
                     with translate_contention(pairs[0][1].name):  # BEGIN IMMEDIATE waits for the write lock

@@ -29,10 +29,12 @@ class Writes:
 
     Attributes:
         checks: called before each write, which they refuse by raising. They end with the transaction.
+        on_end: called once the transaction has ended.
     """
 
     def __init__(self, connection: Any) -> None:
         self.checks: dict[object, Callable[[], None]] = {}
+        self.on_end: list[Callable[[], None]] = []
         self._connection = connection
         self._latest: dict[str | None, int] = {}  # the tick of the last write, by the savepoint that would undo it
         hooks: dict[str, Callable[..., None]] = dict.fromkeys(("commit", "rollback", "close"), self._end_transaction)
@@ -73,6 +75,8 @@ class Writes:
     def _forget(self) -> None:
         self.checks.clear()
         self._latest.clear()
+        while self.on_end:
+            self.on_end.pop()()
 
 
 def get_written() -> dict[str, Writes]:

@@ -18,6 +18,11 @@ class Locks(Protocol):
     is_abandoned: bool
     """Setting this makes the commit roll back and raise."""
 
+    def watch_writes(self) -> None: ...
+
+    def may_have_written(self) -> bool:
+        """Return whether anything but a query has run, or is pending, since `watch_writes` was first called."""
+
 
 class WorkTransaction:
     """The current transaction of a session or connection. It excludes a test's outer transaction around a session."""
@@ -26,15 +31,22 @@ class WorkTransaction:
         self._owner, self._locks, self._transaction = owner, locks, owner.get_transaction()
         self._thread = threading.current_thread()
         self._task = cast("asyncio.Task[Any]", current_task()) if is_async else None
+        locks.watch_writes()
 
     def is_open(self) -> bool:
         return not self._locks.is_released and self._owner.get_transaction() is self._transaction
 
     def is_left_open(self) -> bool:
-        """A task that the work has started, and that is still running, will end its own transaction."""
-        if self._task is not None and not self._task.done():
-            return self.is_open() and self._task is current_task()
-        return self.is_open()
+        """A task that the work has started, and that is still running, will end its own transaction.
+
+        A session that has only read, as when the work finds nothing to do, has nothing that a rollback could undo. That
+        of another thread may yet write, and what a connection did before the lock is unknown.
+        """
+        if self._task is not None and not self._task.done() and self._task is not current_task():
+            return False
+        is_elsewhere = self._task is None and self._thread is not threading.current_thread()
+        is_unknown = is_elsewhere or isinstance(self._owner, Connection)
+        return self.is_open() and (is_unknown or self._locks.may_have_written())
 
     def roll_back(self) -> None:
         """Roll back now if that is safe here, and otherwise when the transaction's own thread or loop commits."""

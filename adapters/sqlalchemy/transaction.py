@@ -361,9 +361,11 @@ def _protect[L: Lease | AsyncLease](
             transaction = vars(connection).get("_lessor_transaction") or _LockedTransaction(connection, leases, release)
         if isinstance(session, Session) and isinstance(session.bind, Connection):
             transaction.join(session, [lease for _, lease in pairs])
+        has_written = transaction.has_written
         for fences in transaction.fences:
             fences.add(pairs, is_first=is_first and fences is transaction.fences[0])
         detect_pooler(connection)
+        transaction.has_written = has_written  # the fences are not the caller's work
         is_new_lock = acquired is not None or not transaction.users
         transaction.users.append((leases, key))
         if acquired is not None:
@@ -419,6 +421,11 @@ def _autocommits(connection: Connection) -> bool:
     return getattr(pooled.dbapi_connection, "autocommit", None) is True
 
 
+def commits_at_once(session: Session) -> bool:
+    """Return whether all the connections of a session are in autocommit mode."""
+    return all(map(_autocommits, connections_of(session)))
+
+
 class _Holder:
     """Attributes a lease to the current task, or to the current thread until `caller` returns.
 
@@ -457,7 +464,7 @@ class _LockedTransaction[L: Lease | AsyncLease]:
         self._sessions: weakref.WeakSet[Session] = weakref.WeakSet()
         self._others: weakref.WeakSet[RootTransaction] = weakref.WeakSet()
         self.listeners = ExitStack()
-        self.is_ending = self.is_released = self.is_abandoned = False
+        self.is_ending = self.is_released = self.is_abandoned = self.has_written = False
         for name in ("commit", "rollback"):
             _listen(self.listeners, connection, name, _check_wrapped)
         self._finalizer = Finalizer(self, partial(_end, self.users, _release_in_background))  # if it is abandoned
@@ -509,6 +516,18 @@ class _LockedTransaction[L: Lease | AsyncLease]:
             with suppress(Exception):  # as in `commit`
                 other._rollback_impl()  # noqa: SLF001
             raise
+
+    def watch_writes(self) -> None:
+        _listen(self.listeners, self._connection, "before_cursor_execute", self._note_statement)
+
+    def _note_statement(
+        self, _connection: object, _cursor: object, _sql: str, _values: object, context: Any, _many: object
+    ) -> None:
+        self.has_written |= not (context and context.compiled and context.compiled.statement.is_select)
+
+    def may_have_written(self) -> bool:
+        has_changes = any(each.new or each.dirty or each.deleted for each in list(self._sessions))
+        return self.has_written or has_changes or bool(self._others)
 
     def has_joined(self, session: Session) -> bool:
         return session.get_transaction() in self._joined

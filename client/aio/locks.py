@@ -73,6 +73,7 @@ def lock(
     progress_timeout: Duration | None = ...,
     on_lost: OnLost | None = ...,
     keeper: Literal["process"] | None = ...,
+    guards_rows: bool = ...,
     holder: str | None = ...,
     detached: bool = ...,
     auto_renew: bool = ...,
@@ -92,6 +93,7 @@ def lock[F: Callable[..., Awaitable[Any]]](
     max_hold: Duration | None = ...,
     on_lost: OnLost | None = ...,
     keeper: Literal["process"] | None = ...,
+    guards_rows: bool = ...,
     holder: str | None = ...,
     detached: bool = ...,
     auto_renew: bool = ...,
@@ -111,6 +113,7 @@ def lock[F: Callable[..., Awaitable[Any]]](
     progress_timeout: Duration | None = None,
     on_lost: OnLost | None = None,
     keeper: Literal["process"] | None = None,
+    guards_rows: bool = True,
     holder: str | None = None,
     detached: bool = False,
     auto_renew: bool = True,
@@ -145,6 +148,8 @@ def lock[F: Callable[..., Awaitable[Any]]](
             possible if the name is a function.
         on_lost: a function to call with the lease if it is lost, or "terminate" or "kill" to signal this process.
         keeper: see `Client.acquire`.
+        guards_rows: pass False if the lock protects no rows of a database, but something else, such as a partner's API.
+            Its block may then write in a transaction that commits later.
         holder: see `Client.acquire`.
         detached: see `Client.acquire`.
         auto_renew: see `Client.acquire`.
@@ -157,6 +162,7 @@ def lock[F: Callable[..., Awaitable[Any]]](
             `indefinite` set. Without a `timeout`, the lock waits until the service is back.
         ServiceBusy, NotAllowed: on entry, if a limit or quota has been reached, or the key may not lock this name.
         LockMisused: on entry, if the caller already holds the lock and would wait forever.
+            Also for a write through Django or SQLAlchemy that would commit only after the block.
         LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
 
@@ -165,8 +171,7 @@ def lock[F: Callable[..., Awaitable[Any]]](
     In asyncio, `cancel_on_loss` cancels the block if the lease is lost, and the statement then raises LeaseLost.
     Closing the client does not cancel it.
 
-    The lock is released when the block ends, even if a database transaction around it has not been committed yet. To
-    protect a transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
+    To protect a whole transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
 
     In asyncio, a cancelled task frees its lock, while the threads and requests that it has started go on. To let such
     work finish under the lock, see docs/reference/runtimes.md#cancellation.
@@ -203,6 +208,7 @@ def try_lock(
     progress_timeout: Duration | None = None,
     on_lost: OnLost | None = None,
     keeper: Literal["process"] | None = None,
+    guards_rows: bool = True,
     holder: str | None = None,
     detached: bool = False,
     auto_renew: bool = True,
@@ -242,6 +248,7 @@ def lock_any(
     progress_timeout: Duration | None = None,
     on_lost: OnLost | None = None,
     keeper: Literal["process"] | None = None,
+    guards_rows: bool = True,
     cancel_on_loss: bool = False,  # asyncio only
     client: LeaseClient | None = None,
 ) -> Lock:
@@ -304,6 +311,7 @@ class ReentrantLock(NestingLock):
         progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
+        guards_rows: bool = True,
     ) -> None:
         given = pick_options(locals())
         super().__init__(client._ref(), parse_acquire_options(Resource(to_path(name)), allow_async=True, **given))
@@ -350,6 +358,7 @@ class LockingClient(LeaseClient):
         progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
+        guards_rows: bool = True,
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
         """Return an exclusive lock on a name or path and everything below it.
@@ -377,6 +386,7 @@ class LockingClient(LeaseClient):
         progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
+        guards_rows: bool = True,
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
         """Return a lock that atomically acquires several names, paths, `read(...)`, `write(...)` or `units(...)`.
@@ -405,6 +415,7 @@ class LockingClient(LeaseClient):
         progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
+        guards_rows: bool = True,
     ) -> ReentrantLock:
         """Return a lock that its holder can acquire repeatedly. See `lessor.recipes.ReentrantLock`.
 

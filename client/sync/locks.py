@@ -74,6 +74,7 @@ def lock(
     progress_timeout: Duration | None = ...,
     on_lost: OnLost | None = ...,
     keeper: Literal["process"] | None = ...,
+    guards_rows: bool = ...,
     holder: str | None = ...,
     detached: bool = ...,
     auto_renew: bool = ...,
@@ -92,6 +93,7 @@ def lock[F: Callable[..., Any]](
     max_hold: Duration | None = ...,
     on_lost: OnLost | None = ...,
     keeper: Literal["process"] | None = ...,
+    guards_rows: bool = ...,
     holder: str | None = ...,
     detached: bool = ...,
     auto_renew: bool = ...,
@@ -110,6 +112,7 @@ def lock[F: Callable[..., Any]](
     progress_timeout: Duration | None = None,
     on_lost: OnLost | None = None,
     keeper: Literal["process"] | None = None,
+    guards_rows: bool = True,
     holder: str | None = None,
     detached: bool = False,
     auto_renew: bool = True,
@@ -141,6 +144,8 @@ def lock[F: Callable[..., Any]](
             possible if the name is a function.
         on_lost: a function to call with the lease if it is lost, or "terminate" or "kill" to signal this process.
         keeper: see `Client.acquire`.
+        guards_rows: pass False if the lock protects no rows of a database, but something else, such as a partner's API.
+            Its block may then write in a transaction that commits later.
         holder: see `Client.acquire`.
         detached: see `Client.acquire`.
         auto_renew: see `Client.acquire`.
@@ -153,13 +158,13 @@ def lock[F: Callable[..., Any]](
             `indefinite` set. Without a `timeout`, the lock waits until the service is back.
         ServiceBusy, NotAllowed: on entry, if a limit or quota has been reached, or the key may not lock this name.
         LockMisused: on entry, if the caller already holds the lock and would wait forever.
+            Also for a write through Django or SQLAlchemy that would commit only after the block.
         LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
 
     The lock also has `acquire` and `release` methods in the style of `threading.Lock`.
 
-    The lock is released when the block ends, even if a database transaction around it has not been committed yet. To
-    protect a transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
+    To protect a whole transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
 
     This decorator, `once`, `singleton` and `rate_limit` guard a function, a method, a `partial` or a callable object,
     but not a class or a property. The result of `sync_to_async` and an asynchronous `as_view()` count as coroutine
@@ -190,6 +195,7 @@ def try_lock(
     progress_timeout: Duration | None = None,
     on_lost: OnLost | None = None,
     keeper: Literal["process"] | None = None,
+    guards_rows: bool = True,
     holder: str | None = None,
     detached: bool = False,
     auto_renew: bool = True,
@@ -226,6 +232,7 @@ def lock_any(
     progress_timeout: Duration | None = None,
     on_lost: OnLost | None = None,
     keeper: Literal["process"] | None = None,
+    guards_rows: bool = True,
     client: LeaseClient | None = None,
 ) -> Lock:
     """Return a lock that holds any `count` of the names, and waits until that many are free.
@@ -283,6 +290,7 @@ class ReentrantLock(NestingLock):
         progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
+        guards_rows: bool = True,
     ) -> None:
         given = pick_options(locals())
         super().__init__(client._ref(), parse_acquire_options(Resource(to_path(name)), allow_async=False, **given))
@@ -326,6 +334,7 @@ class LockingClient(LeaseClient):
         progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
+        guards_rows: bool = True,
     ) -> Lock:
         """Return an exclusive lock on a name or path and everything below it.
 
@@ -350,6 +359,7 @@ class LockingClient(LeaseClient):
         progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
+        guards_rows: bool = True,
     ) -> Lock:
         """Return a lock that atomically acquires several names, paths, `read(...)`, `write(...)` or `units(...)`.
 
@@ -375,6 +385,7 @@ class LockingClient(LeaseClient):
         progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
+        guards_rows: bool = True,
     ) -> ReentrantLock:
         """Return a lock that its holder can acquire repeatedly. See `lessor.recipes.ReentrantLock`.
 

@@ -366,7 +366,7 @@ def test_a_job_that_misuses_a_lock_in_its_own_transaction_has_had_its_run(alias)
 
 
 @pytest.mark.slow
-def test_a_unique_task_is_refused_in_the_transaction_of_its_base_class(database, alias):
+def test_a_unique_task_keeps_equal_ones_out_until_its_base_class_commits(database, alias, observer, monkeypatch):
     celery = pytest.importorskip("celery")
     from celery.app.trace import build_tracer
 
@@ -375,13 +375,16 @@ def test_a_unique_task_is_refused_in_the_transaction_of_its_base_class(database,
     class Atomic(celery.Task):
         def __call__(self, *args, **kwargs):
             with transaction.atomic(alias):
-                return super().__call__(*args, **kwargs)
+                super().__call__(*args, **kwargs)
+                held.extend(lessor.default_client().leases())
 
+    held = []
+    monkeypatch.setattr("lessor.client.shared.late_release.WAIT_MS", 600_000)
     with celery.Celery(set_as_current=False) as app:
         task = app.task(add, base=type("Base", (Atomic, Unique), {"unique_until": "end"}), name="add", shared=False)
-        with refused():
-            build_tracer("add", task, app=app, eager=True, propagate=True)("1", (alias,), {}, {"id": "1"})
-    assert database.balance() == 0
+        build_tracer("add", task, app=app, eager=True, propagate=True)("1", (alias,), {}, {"id": "1"})
+    assert (database.balance(), [lease.holder for lease in held]) == (1, ["1"])
+    until(lambda: not observer.leases(), "the commit releases the lock")
 
 
 @pytest.mark.slow

@@ -7,16 +7,16 @@ from types import TracebackType
 from typing import Any, Final, cast
 
 from ....core.wire.commands import FOREVER
+from ... import frameworks
 from ...clock import now_ms
 from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, LockMisused, Unavailable
-from ...frameworks import ticks
 from ...resources import Name, format_resources
 from ...runtime.task_ids import refer_to_thread
 from ...runtime.with_statement import CallSite, WithStatement
 from ...sansio.extensions.lease_cache import LeaseCache, Turn
 from ...shared import task_leases
-from ...shared.acquire_options import AcquireOptions, parse_acquire_options
+from ...shared.acquire_options import AcquireOptions, parse_acquire_options, pick_options
 from ...shared.arguments import check_name_and_ttl
 from ...shared.decorators.functions import check_placeholders
 from ...shared.engine.loss_log import warn_about_collection
@@ -107,6 +107,7 @@ class CachedLock(BaseLock):
         timeout: Duration | None = None,
         idle: Duration = 0.25,
         tenure: Duration = 1.0,
+        guards_rows: bool = True,
     ) -> None:
         """Define the lock without acquiring it.
 
@@ -118,9 +119,10 @@ class CachedLock(BaseLock):
             idle: how long an unused lease is kept. It is released at once if someone else starts to wait.
             tenure: for how long after its grant a lease serves new blocks. While someone else is waiting, this is at
                 most 50 ms. A running block is never interrupted.
+            guards_rows: see `lessor.aio.lock`.
         """
         check_name_and_ttl(name, ttl)
-        options: AcquireOptions[Lease] = parse_acquire_options(name, ttl, timeout, allow_async=True)
+        options: AcquireOptions[Lease] = parse_acquire_options(name, allow_async=True, **pick_options(locals()))
         super().__init__()
         self._client = client._ref()
         self._options = replace(options, outlives_task=True)
@@ -160,7 +162,7 @@ class CachedLock(BaseLock):
                 lease = await self._replace_lease(client, cache, start_ms, waited=waited)
             lease._raw_record.acquirer = refer_to_thread()  # an earlier block may have acquired it
             lease._raw_record.set_in_use(True)
-            lease._granted_at_tick = next(ticks)
+            lease._guards = frameworks.checks.guard(lease) if self._options.guards_rows else ()
             block.grant(lease)
             statement.entry = block
             task_leases.register(block.task_id, block, call_site)
@@ -191,9 +193,9 @@ class CachedLock(BaseLock):
             lease = block.lease
             lost, _ = lease._prepare_release("the `with` block ended")
             # The next block may start now, as after a release.
-            misuse = lease._find_uncommitted_write()
+            misuse = lease._check_release()
             lease._raw_record.acquirer = None  # nothing works under it until the next block
-            block.leave(failed=error is not None)
+            block.leave(failed=error is not None or lease._raw_record.ending.is_postponed)
         except BaseException as failure:  # a signal handler may have raised before the next turn was woken
             if statement.entry is not None or not isinstance(failure, LockMisused):
                 self._find_for_exit(statement).abort()

@@ -23,7 +23,7 @@ class Leadership:
 
     def __init__(self, lease: Lease) -> None:
         self.lease = lease
-        lease._django = None  # a term outlasts many transactions, and may end in any of them
+        lease._guards = ()  # a term outlasts many transactions, and may end in any of them
 
     @property
     def token(self) -> int:

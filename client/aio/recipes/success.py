@@ -13,10 +13,10 @@ from ..lease_client import LeaseClient
 from .markers import make_mark_claim, read_wall_ms
 
 
-async def run_to_success[R](call: partial[Awaitable[R]], lease: Lease) -> R:
+async def run_to_success[R](call: partial[Awaitable[R]], lease: Lease, transactions: TransactionWatch) -> R:
     """Call a job's function, and raise unless its work is done and committed."""
     try:
-        async with TransactionWatch():
+        async with transactions:
             return ensure_done(call.func, await call())
     except SystemExit as error:
         is_zero = error.code is None or (isinstance(error.code, int) and not error.code)
@@ -37,7 +37,13 @@ class MarkingSuccess:
     """
 
     def __init__(
-        self, client: LeaseClient, lease: Lease, jobs: Sequence[tuple[str, ...]], period: Period, timeout: float
+        self,
+        client: LeaseClient,
+        lease: Lease,
+        jobs: Sequence[tuple[str, ...]],
+        period: Period,
+        timeout: float,
+        transactions: TransactionWatch | None = None,
     ) -> None:
         self._connection, self._lease, self._timeout = client._connection, lease, timeout
         self._latch = client._connection.make_latch()
@@ -46,6 +52,8 @@ class MarkingSuccess:
         if not lease._is_inherited() and lease._prepare_release("the job ended")[0] is None:
             paths, duration_ms = list(map(period.to_path, jobs)), period.mark_ms(read_wall_ms())
             self._mark = SuccessMark(lease._raw_record, make_mark_claim(client, paths, duration_ms, SUCCESS_DATA))
+            if transactions is not None:
+                transactions.withdraw_if_lost(self._mark, client._connection.run_soon)
 
     async def __aenter__(self) -> None:
         if self._mark is not None:

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from ....core.wire.commands import FOREVER, CompleteLate
+from ....core.wire.commands import FOREVER, CompleteLate, ListMarks
 from ....core.wire.reasons import format_reason
-from ....core.wire.results import Completed, Denied, Released, Renewed
+from ....core.wire.results import Completed, Denied, MarkPage, Released, Renewed
 from ...sansio.endings import MarkingEnding
 from ...sansio.protocol import Protocol
 from ...sansio.records import LeaseRecord
@@ -100,7 +100,23 @@ class Completion(DueMark):
     def _finish(self, result: object) -> None:
         if isinstance(result, Completed) and result.refusals:
             self._drop_result("the service has no room for it", f": {format_reason(result.refusals[0])}")
-        super()._finish(result)
+        if self.may_be_withdrawn and isinstance(result, Released | Completed):
+            self._look_up_token()
+        else:
+            super()._finish(result)
+
+    def _look_up_token(self) -> None:
+        """Ask before the caller goes on. A withdrawal is then one request, which its own retry cannot overtake."""
+        query = ListMarks(self._record.namespace, self._record.path, below=False, after=0, limit=1)
+        self._protocol.call(query, on_done=self._on_listed)
+
+    def _on_listed(self, page: object) -> None:
+        if isinstance(page, RETRYABLE) and self._protocol.unset_marks.is_due(self._record, self._protocol.now_ms):
+            self._protocol.call_at(self._look_up_token, self._protocol.now_ms + RETRY_MS)
+            return
+        marks = page.marks if isinstance(page, MarkPage) else ()
+        self._token = next((mark.token for mark in marks if mark.holder == self._record.holder), 0)
+        super()._finish(None)
 
     # --- in either ---------------------------------------------------------------------------------------------------
 

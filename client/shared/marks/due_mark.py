@@ -9,6 +9,8 @@ from typing import Final
 
 from ....core.errors import LessorError
 from ....core.text import format_name
+from ....core.wire import causes
+from ....core.wire.results import ClaimStatus
 from ...logs import log
 from ...runtime.engine_log import log_from_engine
 from ...sansio.protocol import Protocol
@@ -19,6 +21,10 @@ RETRY_MS: Final = 250
 
 _UNCONFIRMED: Final = (
     "is not yet marked as done; the client keeps trying, but if its lease ends first, a duplicate can repeat it"
+)
+_WITHDRAWN: Final = (
+    "the work for %s no longer counts as done, because a session has lost its changes without a commit, so a retry "
+    "repeats it; commit inside the function, or if the work is something else than rows, pass guards_rows=False"
 )
 
 
@@ -32,8 +38,12 @@ class DueMark:
     _protocol: Protocol
     _record: LeaseRecord
     _on_done: Callable[[], None]
+    _history: object = None
 
     def __init__(self) -> None:
+        self.may_be_withdrawn = False
+        self._token = 0  # of the mark, once it is set
+        self._is_withdrawn = False
         self._warnings: deque[str] = deque()
         self._is_awaited = True
         self._is_answered = False
@@ -46,13 +56,29 @@ class DueMark:
             self._warnings.append(_UNCONFIRMED)
         self._flush(log.warning)
 
+    def withdraw(self, run_soon: Callable[[Callable[[], object]], None]) -> None:
+        """Take the mark back, now or once it is set, because its work has been undone. Any thread may call this."""
+        if not self._is_withdrawn:
+            self._is_withdrawn = True
+            run_soon(self._end_if_withdrawn)
+            log.warning(_WITHDRAWN, format_name(self._record.path))
+
     # --- in the engine -----------------------------------------------------------------------------------------------
 
     def start(self, protocol: Protocol, *, on_done: Callable[[], None]) -> None:
-        self._protocol, self._on_done = protocol, on_done
+        self._protocol, self._on_done, self._history = protocol, on_done, protocol.history
         protocol.unset_marks.add(self._record)
 
+    def _end_if_withdrawn(self) -> None:
+        """In another cluster, the token may be that of a grant that is in use (P3)."""
+        if self._is_withdrawn and self._token and self._protocol.history == self._history:
+            self._protocol.end_mark(self._token)
+            self._token = 0
+
     def _finish(self, result: object) -> None:
+        if isinstance(result, ClaimStatus) and result.cause == causes.MARKED:
+            self._token = result.token
+        self._end_if_withdrawn()
         self._protocol.unset_marks.discard(self._record)
         if isinstance(result, LessorError):
             self._warnings.append(f"may not be marked as done, so a duplicate can repeat it: {result}")

@@ -1,11 +1,15 @@
-"""Keeps work from being marked as done while a transaction that it has locked is still open."""
+"""Keeps work from counting as done unless the transactions that it has changed are committed."""
 
 from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack, suppress
-from contextvars import ContextVar
+from contextvars import ContextVar, Token
+from functools import partial
 from typing import Protocol
 
+from ... import frameworks
 from ...errors import LockMisused
+from ...frameworks import WorkWatch
+from .due_mark import DueMark
 
 
 class LockedTransaction(Protocol):
@@ -40,12 +44,27 @@ class TransactionWatch:
 
     Otherwise, the caller could commit work that has no mark, and a retry would store it again.
 
+    If a session of the caller's later loses the block's changes, it withdraws the mark, so that the work repeats.
+
     It is a class because `contextmanager` modifies the work's exception, which may be a frozen dataclass.
     """
 
-    def __enter__(self) -> None:
+    _sessions: WorkWatch | None = None
+    _token: Token[dict[LockedTransaction, None]] | None = None
+
+    def __init__(self, *, guards_rows: bool) -> None:
+        self._guards_rows = guards_rows
         self._transactions: dict[LockedTransaction, None] = {}
-        self._token = _transactions.set(self._transactions)
+
+    def withdraw_if_lost(self, mark: DueMark, run_soon: Callable[[Callable[[], object]], None]) -> None:
+        """Call this after the block, before its mark is sent."""
+        if self._sessions is not None:
+            mark.may_be_withdrawn = self._sessions.call_if_lost(partial(mark.withdraw, run_soon))
+
+    def __enter__(self) -> None:
+        if self._guards_rows:
+            self._sessions = frameworks.checks.watch_work()
+            self._token = _transactions.set(self._transactions)
 
     def __exit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
         if left_open := self._stop(exc_type):
@@ -65,8 +84,11 @@ class TransactionWatch:
             raise _make_left_open_error()
 
     def _stop(self, exc_type: type[BaseException] | None) -> list[LockedTransaction]:
-        with suppress(ValueError):  # an abandoned coroutine is closed in another context
-            _transactions.reset(self._token)
+        if self._sessions is not None:
+            self._sessions.stop()
+        if self._token is not None:
+            with suppress(ValueError):  # an abandoned coroutine is closed in another context
+                _transactions.reset(self._token)
         return [each for each in list(self._transactions) if each.is_left_open()] if exc_type is None else []
 
 
@@ -75,5 +97,5 @@ def _make_left_open_error() -> LockMisused:
         "a function under once or until_success has returned while a transaction that it locked is still open, so "
         "that transaction will not commit, and the work is not marked as done; begin and commit the transaction inside "
         "the function, and wait there for any thread that does so; a transaction of another thread or event loop keeps "
-        "its locks until you end it there"
+        "its locks until you end it there; if the work is something else than rows, pass guards_rows=False"
     )

@@ -104,7 +104,7 @@ class Group(Recipe):
                 raise
             raise MemberExists(f"{member!r} is already a member of {self!r}") from None
         else:  # no calls follow, so a signal handler cannot raise and leak the lease
-            lease._django = None  # it guards only the member's name
+            lease._guards = ()  # it guards only the member's name
             return lease
 
     def members(self, *, timeout: Duration | None = None) -> list[Member]:

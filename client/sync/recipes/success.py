@@ -14,10 +14,10 @@ from ..lease_client import LeaseClient
 from .markers import make_mark_claim, read_wall_ms
 
 
-def run_to_success[R](call: partial[R], lease: Lease) -> R:
+def run_to_success[R](call: partial[R], lease: Lease, transactions: TransactionWatch) -> R:
     """Call a job's function, and raise unless its work is done and committed."""
     try:
-        with TransactionWatch():
+        with transactions:
             return ensure_done(call.func, call())
     except SystemExit as error:
         is_zero = error.code is None or (isinstance(error.code, int) and not error.code)
@@ -38,7 +38,13 @@ class MarkingSuccess:
     """
 
     def __init__(
-        self, client: LeaseClient, lease: Lease, jobs: Sequence[tuple[str, ...]], period: Period, timeout: float
+        self,
+        client: LeaseClient,
+        lease: Lease,
+        jobs: Sequence[tuple[str, ...]],
+        period: Period,
+        timeout: float,
+        transactions: TransactionWatch | None = None,
     ) -> None:
         self._connection, self._lease, self._timeout = client._connection, lease, timeout
         self._latch = client._connection.make_latch()
@@ -47,6 +53,8 @@ class MarkingSuccess:
         if not lease._is_inherited() and lease._prepare_release("the job ended")[0] is None:
             paths, duration_ms = list(map(period.to_path, jobs)), period.mark_ms(read_wall_ms())
             self._mark = SuccessMark(lease._raw_record, make_mark_claim(client, paths, duration_ms, SUCCESS_DATA))
+            if transactions is not None:
+                transactions.withdraw_if_lost(self._mark, client._connection.run_soon)
 
     def __enter__(self) -> None:
         if self._mark is not None:
