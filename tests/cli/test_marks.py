@@ -13,7 +13,6 @@ import lessor
 from lessor.cli import exit_codes, output, polling
 from lessor.cli.commands.top import poller
 from lessor.client.sync.inspector import Inspector
-from lessor.client.sync.recipes import markers
 from lessor.core import limits
 from lessor.transport.local.directory import LocalDirectory
 
@@ -230,7 +229,7 @@ def test_clearing_marks_says_what_it_has_missed(client: lessor.Client, cli: Run)
 
 def test_every_starts_one_run_in_each_period(client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     def run_at(minute: int) -> str:
-        monkeypatch.setattr(markers, "read_wall_ms", lambda: 60_000 * minute)
+        monkeypatch.setattr("lessor.client.clock.time", Mock(time_ns=lambda: 60 * 10**9 * minute))
         result = cli("lock", "report", "--every", "1h", "--ttl", "600", "--", "echo", "ran")
         assert result.code == (exit_codes.OK if result.out else exit_codes.NOT_ACQUIRED)
         return result.out or result.err

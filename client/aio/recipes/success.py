@@ -4,13 +4,14 @@ from collections.abc import Awaitable, Sequence
 from functools import partial
 
 from ....core.text import format_name
+from ...clock import read_wall_ms
 from ...shared.decorators.functions import ensure_done
 from ...shared.marks.periods import SUCCESS_DATA, Period
 from ...shared.marks.success_mark import SuccessMark
 from ...shared.marks.transactions import TransactionWatch
 from ..lease import Lease
 from ..lease_client import LeaseClient
-from .markers import make_mark_claim, read_wall_ms
+from .markers import make_mark_claim
 
 
 async def run_to_success[R](call: partial[Awaitable[R]], lease: Lease, transactions: TransactionWatch) -> R:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from ....core.wire.commands import FOREVER
+from ...clock import read_wall_ms
 from ...errors import AcquireTimeout, ClientClosed, NotAllowed, ServiceBusy, Unavailable, is_caused_by_nesting
 from ...shared.acquire_options import AcquireOptions
 from ...shared.deadline import Deadline
@@ -48,7 +49,7 @@ class JobStart:
         `prepare` is the last step before the job, and runs again if its lease is replaced. The caller must still check
         the lease, because any step may have waited out an outage. An outage itself raises, and is never a skip.
         """
-        client, schedule, called_ms = self._client, self._schedule, markers.read_wall_ms()
+        client, schedule, called_ms = self._client, self._schedule, read_wall_ms()
         deadline = Deadline(time.monotonic, schedule.timeout)
         if not schedule.every_ms:
             return self._wait_for_turn(deadline, prepare)
@@ -58,7 +59,7 @@ class JobStart:
         if has_run:
             return Start.PERIOD_HAS_RUN
         while True:
-            self.timeout = self.period.limit_wait(schedule.timeout, markers.read_wall_ms())
+            self.timeout = self.period.limit_wait(schedule.timeout, read_wall_ms())
             deadline.limit(self.timeout)
             outcome = self._wait_for_turn(deadline, prepare)
             if isinstance(outcome, Lease) or not schedule.until_success:

@@ -43,8 +43,7 @@ def client(endpoints, request):
 def wall(monkeypatch):
     """The wall clock of the jobs, which stands still at the start of an hour."""
     clock = SimpleNamespace(ms=500_000 * HOUR_MS, time_ns=lambda: clock.ms * 10**6)
-    monkeypatch.setattr(markers, "time", clock)
-    monkeypatch.setattr(aio_markers, "time", clock)
+    monkeypatch.setattr("lessor.client.clock.time", clock)
     return clock
 
 
@@ -63,7 +62,7 @@ def test_unaligned_schedulers_run_once_in_each_period(client, wall):
 
 @pytest.mark.slow
 def test_a_call_whose_period_has_run_leaves_the_lock_to_hosts_in_the_next_period(client, endpoints, monkeypatch):
-    monkeypatch.setattr(markers, "time", time)
+    monkeypatch.setattr("lessor.client.clock.time", time)
     command = [sys.executable, "-m", "lessor", "lock", "job", "--every", "365d", "--endpoints", endpoints]
     job = singleton("job", client=client, every="365d")(lambda: True)
     assert job()
