@@ -1,5 +1,6 @@
 """Describes marks alike for the CLI and the HTTP API. Times are in seconds."""
 
+from operator import attrgetter
 from typing import Any
 
 from ...core.wire.results import MarkInfo, MarkPage
@@ -23,13 +24,22 @@ def serialize_mark(mark: MarkInfo, clock_ms: int) -> dict[str, Any]:
     }
 
 
-def serialize_name_marks(page: MarkPage, clock_ms: int) -> dict[str, Any]:
-    """Return a name's `mark` and the window of its `rate_limit`. Either may be None."""
-    mark, permit = find_whole_mark(page), next((each for each in page.marks if each.units), None)
+def serialize_name_marks(page: MarkPage, path: tuple[str, ...], clock_ms: int) -> dict[str, Any]:
+    """Return a name's `mark` and the window of its `rate_limit`, which may be None, and the periods of its `quotas`."""
+    mark, permit = find_whole_mark(page), next((row for row in page.marks if row.units and row.path == path), None)
+    quotas = [
+        {"period": row.path[-1].partition("@")[2], "units": row.units, "resets_in": (row.ends_at_ms - clock_ms) / 1000}
+        for row in sorted(page.marks, key=attrgetter("ends_at_ms"))
+        if row.path != path and row.ends_at_ms > clock_ms
+    ]
     window = {
         "units": page.units,
         "waiting": page.waiting,
         "per": permit and (permit.ends_at_ms - permit.since_ms) / 1000,
         "next_free_in": permit and max(0, permit.ends_at_ms - clock_ms) / 1000,
     }
-    return {"mark": mark and serialize_mark(mark, clock_ms), "rate_limit": window if permit or page.waiting else None}
+    return {
+        "mark": mark and serialize_mark(mark, clock_ms),
+        "rate_limit": window if permit or page.waiting else None,
+        "quotas": quotas,
+    }

@@ -236,8 +236,8 @@ class PoolRecord:
 class MarkRecord:
     """A name, or `units` of it, that stays occupied until `ends_at_ms`. With 0 units, it is the whole name.
 
-    `holder` and `claim` say who set it. `session` can still withdraw that claim, and is 0 if the mark was a lease.
-    For `fingerprint` and `result`, see `mark_results`.
+    `holder` and `claim` say who set it. `session` can still withdraw that claim, and is 0 if the mark was a lease, or
+    is the counter of a quota. For `fingerprint` and `result`, see `mark_results`.
     """
 
     token: int
@@ -253,6 +253,10 @@ class MarkRecord:
     owner: KeyName
     fingerprint: Fingerprint = field(default=b"", repr=False)
     result: Data = field(default=b"", repr=False)
+
+    @property
+    def is_counter(self) -> bool:
+        return self.units > 0 and not self.session
 
 
 @wire(124, added=2)

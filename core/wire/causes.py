@@ -38,6 +38,8 @@ REPORTABLE: Final = (EXPIRED, HELD_TOO_LONG, NO_PROGRESS)
 
 # --- why a mark ended, unless it was released, broken, cancelled or dropped with its namespace ---
 ELAPSED: Final = "elapsed"
+MERGED: Final = "merged"
+"""Another permit of its quota's period has taken over its units."""
 
 # --- why a permit is reported as marked again ---
 ADJUSTED: Final = "adjusted"

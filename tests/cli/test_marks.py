@@ -109,6 +109,16 @@ def test_a_mark_is_explained_and_cleared(client: lessor.Client, cli: Run, by: st
     assert do_once(client, "event")
 
 
+def test_a_quota_is_shown_and_reset(client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in ("quotas", "rate_limit"):
+        monkeypatch.setattr(f"lessor.client.sync.{module}.read_wall_ms", lambda: 0)
+    with (quota := client.rate_limit("api", 9, every="month", cost=4)):
+        assert "4 units used in the period 1970-01; it resets in 3" in cli("show", "api").out
+    assert [each["units"] for each in cli("show", "api", "--json").json["quotas"]] == [4]
+    assert cli("break", "api", "--marks", "--reason", "reset", "--yes", "--json").json["cleared"] == 1
+    assert quota.usage().used == 0
+
+
 @pytest.mark.slow
 def test_a_window_is_explained_and_clearing_it_serves_its_waiter(client: lessor.Client, cli: Run) -> None:
     use_permit(client, 1)

@@ -4,7 +4,7 @@ import pytest
 
 from lessor.core.gateway.searches import SearchPacer
 
-from .mutants.permits import COMBINED
+from .mutants.permits import COMBINED, QUOTAS
 from .mutants.transfer import QUIET
 from .mutants.waiting import DISCONNECTS, PERMITS, POOLS
 from .swarm import MUTANT_DEFAULTS, run_seed
@@ -23,7 +23,9 @@ def test_only_a_waiter_that_has_gone_is_passed_over(kind: int, seed: int) -> Non
 @pytest.mark.deep
 @pytest.mark.parametrize("work", [0, 1, 3], ids=["full budget", "backlog", "one pool search"])
 @pytest.mark.parametrize(
-    "workload", [POOLS, PERMITS | {"marks": 1}, COMBINED | {"marks": 1}], ids=["pools", "permits", "combined limits"]
+    "workload",
+    [POOLS, PERMITS | {"marks": 1}, COMBINED | {"marks": 1}, QUOTAS | {"marks": 1}],
+    ids=["pools", "permits", "combined limits", "quotas"],
 )
 def test_queues_keep_their_order_while_waiters_leave_and_return(workload: dict[str, object], work: int) -> None:
     faults = {name: DISCONNECTS[name] for name in ("fault_every_ms", "disconnect_client", "session_timeout_ms")}

@@ -959,6 +959,8 @@ def test_marks_are_counted_listed_and_cleared(page: Page, visit: Visit, connect:
     page.wait_for("#availability", "The lock is free.")
     navigate(page, "lock?namespace=marked&path=api")
     page.wait_for("#availability", "Rate limit: 1 unit used")
+    with client.rate_limit("api", 5, every="month", cost=3):
+        page.wait_for("#availability", "Quota: 3 units used in the period")
 
 
 @pytest.mark.deep

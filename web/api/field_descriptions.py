@@ -161,6 +161,12 @@ _BY_OBJECT: Final = {
         "register_version": "The version of the name's register, if it has one.",
         "mark": "The name's mark, if it has one.",
         "rate_limit": "The state of the rate limit, if the name is one.",
+        "quotas": "The current period of each quota on this name, if it has been used.",
+    },
+    "Name.quotas": {
+        "period": "The month, the day, or the time at which the period began.",
+        "units": _USED,
+        "resets_in": "Seconds until the period ends.",
     },
     "Name.lapsed": {"ended_ago": "Seconds since the lease ended.", "held_for": "How many seconds it was held."},
     "Name.semaphore": {"units": _USED},

@@ -57,7 +57,7 @@ class NameApi:
             inspector = WaitInspector(client)
             excerpt = await inspector.excerpt(namespace, path) if limit else Excerpt.of(await client.about(path))
             description = excerpt.description
-            marks = serialize_name_marks(await inspector.marks_on(namespace, path), inspector.clock_ms)
+            marks = serialize_name_marks(await inspector.marks_on(namespace, path), path, inspector.clock_ms)
             is_throttling = marks["rate_limit"] and marks["rate_limit"]["waiting"]
             calls = await inspector.throttled_calls(namespace, path) if is_throttling else {}
             throttled = [serialize_lease(inspector.to_view(info)) for info in calls.get((namespace, path), [])]

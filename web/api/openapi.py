@@ -289,6 +289,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         rate_limit=_nullable(
             _object(units=INTEGER, waiting=INTEGER, per=_nullable(NUMBER), next_free_in=_nullable(NUMBER))
         ),
+        quotas=_array(_object(period=STRING, units=INTEGER, resets_in=NUMBER)),
         held=INTEGER,
         waiting=INTEGER,
         standbys=_array(INTEGER),

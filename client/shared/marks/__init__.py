@@ -1,4 +1,4 @@
-"""The decisions of the calls that leave a mark: `once` and scheduled jobs.
+"""The decisions of the calls that leave a mark: `once`, scheduled jobs and quotas.
 
 One call of `once`
 ------------------
@@ -10,10 +10,11 @@ One call of `once`
 4. `completion.py` turns the lease into the mark, whatever has become of the lease. It keeps trying as `due_mark.py`
    describes.
 
-Jobs
-----
+Jobs and quotas
+---------------
 
 - `schedule.py` validates the options of a job, and `periods.py` decides which period a call belongs to.
   `success_mark.py` marks that period for `until_success`.
+- `calendars.py` decides which period of a quota a call belongs to.
 - `unused_marks.py` takes back the marks of a call that ends before its work begins.
 """

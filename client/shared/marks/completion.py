@@ -115,7 +115,7 @@ class Completion(DueMark):
             self._protocol.call_at(self._look_up_token, self._protocol.now_ms + RETRY_MS)
             return
         marks = page.marks if isinstance(page, MarkPage) else ()
-        self._token = next((mark.token for mark in marks if mark.holder == self._record.holder), 0)
+        self._token = next((mark.token for mark in marks if not mark.units and mark.holder == self._record.holder), 0)
         super()._finish(None)
 
     # --- in either ---------------------------------------------------------------------------------------------------

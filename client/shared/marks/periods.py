@@ -58,9 +58,12 @@ class Period:
         ('report', 'every-1m@1970-01-01T00:01:00Z')
         """
         lengths = [f"{self.length_ms // size}{unit}" for unit, size in _UNITS_MS.items() if not self.length_ms % size]
+        return (*job, f"every-{lengths[0]}@{self.format_start()}")
+
+    def format_start(self) -> str:
         start = _EPOCH + dt.timedelta(milliseconds=self.start_ms)
         fraction = f".{self.start_ms % 1000:03}" if self.length_ms % 1000 else ""
-        return (*job, f"every-{lengths[0]}@{start:%Y-%m-%dT%H:%M:%S}{fraction}Z")
+        return f"{start:%Y-%m-%dT%H:%M:%S}{fraction}Z"
 
     def mark_ms(self, wall_ms: int) -> int:
         """Return the duration of a mark that is set at this time."""

@@ -4,8 +4,9 @@ Labels such as P15 refer to docs/reference/guarantees.md.
 """
 
 from ... import limits
-from ...wire import causes
+from ...wire import causes, versions
 from ...wire.commands import FOREVER, AdjustPermit, Claim, ClaimPermits, ClearMarks
+from ...wire.quota_periods import find_margin_ms
 from ...wire.resources import Resource
 from ...wire.results import COUNT_TOO_LARGE, GONE, TOO_MANY, ClaimStatus, Failed, NotHeld, Purged, Result, Throttled
 from ..context import Context, failed
@@ -140,7 +141,7 @@ class MarkCommands:
         permit = self._marks.record(operation.token)
         if permit is None or (permit.namespace, permit.path) != (namespace, path):  # rights were checked on that name
             return NotHeld()
-        if not permit.units or self._marks.has_elapsed(permit):
+        if not permit.units or permit.is_counter or self._marks.has_elapsed(permit):
             return NotHeld()
         room = limits.SEMAPHORE_LIMIT_MAX - self._marks.window(namespace, path).units + permit.units
         if units > room:  # the sum must fit in a message
@@ -180,12 +181,16 @@ class MarkCommands:
     def _find_to_clear(self, operation: ClearMarks, upto: int) -> tuple[list[MarkRecord], int]:
         """Search from the newest mark down, so that the search ends however fast new ones are set."""
         namespace, path = operation.namespace, operation.path
-        if not operation.below and len(self._marks.window(namespace, path).permits) < limits.CLEAR_MARKS_MAX:
+        is_quota = self._context.header.version >= versions.COUNTERS and self._marks.has_periods(namespace, path)
+        is_small = len(self._marks.window(namespace, path).permits) < limits.CLEAR_MARKS_MAX
+        if is_small and not (operation.below or is_quota):
             return [m for m in self._marks.list_on(namespace, path, limits.CLEAR_MARKS_MAX) if m.token <= upto], 0
         matches: list[MarkRecord] = []
         for scanned, mark in enumerate(self._marks.records_down_from(upto)):
             if scanned >= limits.PURGE_SEARCH_MAX or len(matches) >= limits.CLEAR_MARKS_MAX:
                 return matches, mark.token
-            if mark.namespace == namespace and (mark.path[: len(path)] if operation.below else mark.path) == path:
-                matches.append(mark)
+            if mark.namespace == namespace and mark.path[: len(path)] == path:
+                is_in_period = is_quota and mark.units and mark.path[:-1] == path and find_margin_ms(mark.path)
+                if operation.below or mark.path == path or is_in_period:
+                    matches.append(mark)
         return matches, 0

@@ -74,6 +74,8 @@ class Releases:
         """End a mark by its token, as clients do with a job's marker."""
         if (mark := self._claims.marks.record(token)) is None:
             return None
+        if mark.is_counter and cause != causes.BROKEN:  # it also has the units of other calls
+            return None
         self._scheduler.end_mark(mark, cause, reason)
         if cause == causes.BROKEN:
             self._context.emit("marks_cleared", namespace=mark.namespace, path=mark.path, reason=reason)

@@ -37,16 +37,34 @@ def read_result(marks: Marks, query: ReadResult, meter: Meter) -> StoredResult |
     return StoredResult(matches=True, size=len(mark.result), data=data)
 
 
+def list_current_periods(marks: Marks, namespace: str, quota: tuple[str, ...]) -> list[MarkInfo]:
+    """Sum up each period of a quota that is not over by the clock of its callers, in a row that ends with it."""
+    rows = []
+    for window in marks.list_periods(namespace, quota):
+        first = window.permits[0]
+        if (end_ms := first.ends_at_ms - window.margin_ms) > marks.clock_ms:
+            rows.append(MarkInfo(first.token, namespace, first.path, window.units, first.since_ms, end_ms, ""))
+    return rows
+
+
+def count_used_units(marks: Marks, namespace: str, path: tuple[str, ...]) -> int:
+    """Return how much of a rate limit is used. Of several on one name, take the highest."""
+    periods = list_current_periods(marks, namespace, path)
+    return max([marks.window(namespace, path).units, *[period.units for period in periods]])
+
+
 def _describe_name(marks: Marks, query: ListMarks) -> MarkPage:
     window = marks.window(query.namespace, query.path)
     count = len(window.permits) + (marks.find_current(query.namespace, query.path) is not None)
+    count += sum([len(period.permits) for period in marks.list_periods(query.namespace, query.path)])
+    periods = list_current_periods(marks, query.namespace, query.path) if query.limit else []
     rows: list[MarkInfo] = []
     size = 0
-    for mark in marks.list_on(query.namespace, query.path, query.limit):
+    for mark in marks.list_on(query.namespace, query.path, min(query.limit, limits.LIST_PAGE_MAX - len(periods))):
         if size < limits.PAGE_BYTES_FOR_CLIENTS:
             rows.append(_describe(mark))
             size += record_bytes(mark) - len(mark.result)
-    return MarkPage(tuple(rows), count, 0, window.units, len(window.waiting) + len(window.hopeless or ()))
+    return MarkPage((*rows, *periods), count, 0, window.units, len(window.waiting) + len(window.hopeless or ()))
 
 
 def _look_up_usage(marks: Marks, query: ListMarks, can_see: Visibility) -> ScopeUsage | None:

@@ -5,6 +5,7 @@ from typing import get_args
 
 import pytest
 
+from lessor.core import limits
 from lessor.core.wire import causes, versions
 from lessor.core.wire.commands import Check, Command, Step, Transact
 from lessor.core.wire.results import Result
@@ -58,6 +59,15 @@ def test_combined_limits_keep_their_promises(runs: int) -> None:
         if run < runs or missing:
             missing -= run_permits(derive_seed(f"{runs} runs with permits") + run).keys()
     assert not missing, "teach `permit_operations` to cause these events"
+
+
+@pytest.mark.parametrize("runs", [pytest.param(2, marks=pytest.mark.slow), pytest.param(30, marks=pytest.mark.deep)])
+def test_the_counters_of_quotas_keep_every_unit(runs: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "PERMIT_SETTLES_MS", 200)
+    seeds = range(first := derive_seed(f"{runs} runs with quotas"), first + runs)
+    for seed in seeds:
+        run_queues(seed)
+    assert sum(run_permits(seed)["unmarked", causes.MERGED] for seed in seeds)
 
 
 @pytest.mark.parametrize("runs", [pytest.param(2, marks=pytest.mark.slow), pytest.param(20, marks=pytest.mark.deep)])

@@ -41,9 +41,9 @@ from lessor.core.wire.results import (
 from lessor.storage.directory import DataDirectory
 
 from ...support.leases import check_consistent
-from ...support.model.mark_rules import RULES, check_restore
-from ...support.model.mark_steps import Moment, apply_in_steps
-from ...support.model.permit_rules import PERMIT_RULES
+from ...support.model.mark_rules import check_restore
+from ...support.model.mark_steps import Moment, apply_in_steps, is_period
+from ...support.model.permit_rules import list_violations
 from ...support.saves import SavedRows
 from .snapshots import to_bytes
 from .timelines import EPOCH_MS
@@ -75,7 +75,9 @@ def check_mark_listings(state: StateMachine) -> None:
     for namespace, path in {mark.name for mark in moment.marks.values()}:
         units = [mark.units for mark in marks.values() if mark.name == (namespace, path)]
         page = state.queries.evaluate(ListMarks(namespace, path, False, 0, 1), all_visible)
-        assert (page.count, page.units) == (len(units), sum(units))
+        periods = [mark for mark in marks.values() if mark.units and is_period(mark.name)]
+        in_periods = [mark for mark in periods if (mark.name[0], mark.name[1][:-1]) == (namespace, path)]
+        assert (page.count, page.units) == (len(units) + len(in_periods), sum(units))
         pages = [state.queries.evaluate(ListMarks(namespace, path[:1], True, 0, 2), all_visible)]
         while cursor := pages[-1].cursor:
             pages.append(state.queries.evaluate(ListMarks(namespace, path[:1], True, cursor, 2), all_visible))
@@ -183,9 +185,8 @@ class CheckedNode:
         outcome, steps = apply_in_steps(self._follower, slot, entry, responding=False)
         for step in steps:
             self.seen.update((event.kind, event.cause) for event in step.events)
-            for rule in (*RULES, *PERMIT_RULES):
-                for violation in rule(step):
-                    raise AssertionError(f"{rule.__name__}: {violation}, in slot {slot} at {step.command}")
+            for violation in list_violations(step):
+                raise AssertionError(f"{violation}, in slot {slot} at {step.command}")
         return outcome.emitted
 
     def _check_applied(self, applied: Applied) -> None:

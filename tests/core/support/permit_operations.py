@@ -40,6 +40,8 @@ def draw_permit_operation(rng: Random, state: StateMachine, session: int) -> Any
     parts = []
     for path in rng.sample(PATHS[:4], rng.choice((1, 1, 2, 2, 2, 3))):
         limit, per_ms = rng.choice((2, 3, 3)), rng.choice((100, 300, 300, 1_000))
+        if limits.PERMIT_SETTLES_MS < 1_000 and rng.random() < 0.7:
+            path, limit, per_ms = (*path, "quota-day@2030-01-01"), 4 * limit, 10 * per_ms  # noqa: PLW2901
         parts.append(permit(*path, limit=limit, cost=rng.choice((1, 1, 2, limit)), per_ms=per_ms))
     wait_ms = rng.choice(WAITS_MS) if len(waiters) < WAITERS_MAX else 0
     return replace(permits(*parts) if parts[1:] else parts[0], wait_ms=wait_ms)

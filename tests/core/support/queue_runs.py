@@ -13,9 +13,8 @@ from lessor.core.wire.entries import Entry
 
 from ...support.backlogs import drain
 from ...support.leases import StateDriver, check_consistent
-from ...support.model.mark_rules import RULES
 from ...support.model.mark_steps import apply_in_steps
-from ...support.model.permit_rules import PERMIT_RULES
+from ...support.model.permit_rules import list_violations
 from .odd_operations import is_valid
 from .permit_operations import draw_permit_operation
 from .waiter_operations import draw_waiter_operation
@@ -34,9 +33,8 @@ class _Service(StateDriver):
         slot = self.state.applied_upto + 1
         outcome, steps = apply_in_steps(self.state, slot, entry)
         for step in steps:
-            for rule in (*RULES, *PERMIT_RULES):
-                for violation in rule(step):
-                    raise AssertionError(f"{rule.__name__}: {violation}, in slot {slot} at {step.command}")
+            for violation in list_violations(step):
+                raise AssertionError(f"{violation}, in slot {slot} at {step.command}")
         if self.restarted is not None:
             other = self.restarted.apply(slot, entry)
             assert (other.events, other.responses, other.notices) == (

@@ -25,7 +25,7 @@ from ..marks.checkers import (
     WaitersBehindMarks,
 )
 from ..marks.jobs import EarlyCalls
-from ..marks.permits import CombinedLimits, RepeatedRefusals
+from ..marks.permits import CombinedLimits, ExactCounters, RepeatedRefusals
 from ..marks.results import ReplayedResults
 from ..waiting.checkers import AbsentWaiters, DisturbedWaiters, FreshPermits, PermitQueues, PoolGrants
 from .admission import PromptAdmission
@@ -91,6 +91,7 @@ MARKS: tuple[type[Checker], ...] = (
     ReplayedResults,
     ExactWindows,
     CombinedLimits,
+    ExactCounters,
     RepeatedRefusals,
     OncePerPeriod,
     EarlyCalls,

@@ -32,7 +32,7 @@ class StepChecker(Checker):
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         for step in self.world.referee.steps:
-            for rule in (*self.rules, self.check):
+            for rule in () if step.is_settling else (*self.rules, self.check):
                 for violation in rule(step):
                     raise self.fail(f"slot {slot}: {violation}")
 

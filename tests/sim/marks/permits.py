@@ -8,12 +8,16 @@ from typing import TYPE_CHECKING, Any, Final
 from lessor.client.shared.marks.periods import Period
 from lessor.client.shared.refusals import Refusals
 from lessor.core import limits
+from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import FOREVER, AdjustPermit, Claim, ClaimRequest
+from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import ClaimStatus, Throttled
 
 from ...support.marks import permit, permits
+from ...support.model.counter_rules import check_counters
 from ...support.model.mark_steps import Step
 from ...support.model.permit_rules import PERMIT_RULES
+from ..checkers.base import Checker
 from ..clock import MS
 from ..history import Op, Verdict
 from .application import LIMITED, NAMESPACE, PENDING_MAX, MarkApplication
@@ -56,6 +60,11 @@ class PermitApplication(MarkApplication):
             permit(name, limit=rng.choice((2, 3)), cost=rng.choice((1, 1, 2)), per_ms=rng.choice((100, 250, 600)))
             for name in rng.sample(names, rng.choice((1, 2, 2, 2, 3)))
         ]
+        if self.world.options.permits > 1 and rng.random() < 0.7:
+            quota = permit(
+                "plan", "quota-day@2030-01-01", limit=12, cost=rng.choice((1, 2)), per_ms=rng.choice((900, 2_000))
+            )
+            parts[rng.randrange(len(parts))] = quota
         claim = permits(*parts) if parts[1:] else parts[0]
         if len(self.marking) < PENDING_MAX + 2:
             self._start(replace(claim, namespace=NAMESPACE, wait_ms=rng.choice((0, 300, 1_000, FOREVER))), None)
@@ -94,6 +103,16 @@ class PermitApplication(MarkApplication):
 class CombinedLimits(StepChecker):
     guarantee = "combined limits"
     rules = PERMIT_RULES
+
+
+class ExactCounters(Checker):
+    guarantee = "counters"
+    full_model = False
+
+    def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
+        for step in self.world.referee.steps:
+            for violation in check_counters(step):
+                raise self.fail(f"slot {slot}: {violation}")
 
 
 class RepeatedRefusals(StepChecker):

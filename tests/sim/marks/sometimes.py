@@ -14,6 +14,7 @@ _BY_EVENT: Final = {
     ("cancelled", causes.MARKED): "a permit after a wait",
     ("marked", causes.ADJUSTED): "a cost adjusted",
     ("unmarked", causes.ELAPSED): "a mark that ran out",
+    ("unmarked", causes.MERGED): "a permit merged into a counter",
     ("unmarked", causes.BROKEN): "a mark cleared",
     ("unmarked", causes.CANCELLED): "a mark withdrawn",
     ("expired", causes.NO_PROGRESS): "a loss for lack of progress",

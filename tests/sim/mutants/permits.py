@@ -9,20 +9,23 @@ from lessor.core.state.commands.marks import MarkCommands
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import ClaimRecord, MarkRecord
 from lessor.core.state.tables.marks import permit_queues
+from lessor.core.state.tables.marks.counters import Counters
 from lessor.core.state.tables.marks.index import Window
 from lessor.core.state.tables.marks.table import Marks
 from lessor.core.state.waiters.permits import PermitWaiters
 from lessor.core.state.waiters.scheduler import Scheduler
+from lessor.core.wire import causes
 from lessor.core.wire.commands import AdjustPermit, Command
 
 from ..marks.checkers import ExactWindows, LastingMarks, MarkQuotas
-from ..marks.permits import CombinedLimits, RepeatedRefusals
+from ..marks.permits import CombinedLimits, ExactCounters, RepeatedRefusals
 from .marks import Around, _wraps
 from .waiting import PERMITS
 
 COMBINED: Final = PERMITS | {"permits": 1, "think_ms": 1000}
 """The other workloads think for long, since they only cost time here."""
 BACKLOG: Final = COMBINED | {"entry_work": 1, "command_work": 1}
+QUOTAS: Final = COMBINED | {"permits": 2}
 RETRIES: Final = COMBINED | {"loss": 0.1, "repeat": 0.2, "replay": 0.3}
 
 
@@ -176,3 +179,28 @@ def _refusal_kept_too_long(repeat: Around, *args: Any) -> Any:
 @_wraps(refusals._Refusal, "is_current", "a refusal is repeated past its time", RepeatedRefusals, **COMBINED)
 def _refusal_outlives_retry(is_current: Around, self: Any, now_ms: int) -> Any:
     return is_current(replace(self, retry_after_ms=refusals.REPEAT_MS), now_ms)
+
+
+# --- counters --------------------------------------------------------------------------------------------------------
+
+
+@_wraps(Counters, "find_for", "each old permit becomes a counter of its own", ExactCounters, **QUOTAS)
+def _counters_never_merge(*_: Any) -> None:
+    return None
+
+
+@_wraps(Counters, "find_oldest_unsettled", "old permits keep their marks", ExactCounters, **QUOTAS)
+def _permits_never_settle(*_: Any) -> None:
+    return None
+
+
+@_wraps(Marks, "remove", "a merged permit counts twice", ExactCounters, **QUOTAS)
+def _merged_permit_stays(remove: Around, self: Marks, mark: MarkRecord, cause: str, reason: str) -> None:
+    if cause != causes.MERGED:
+        remove(self, mark, cause, reason)
+
+
+@_wraps(MarkCommands, "adjust", "a counter can be adjusted", CombinedLimits, **QUOTAS)
+def _counter_adjusted(adjust: Around, self: MarkCommands, operation: AdjustPermit) -> Any:
+    permit = self._marks.record(operation.token)
+    return self._marks.describe_permit(permit) if permit and permit.is_counter else adjust(self, operation)

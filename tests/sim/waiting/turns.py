@@ -125,6 +125,7 @@ class Turns:
         self.waiters: dict[int, Waiter] = {}
         self.grace_ends_ms: dict[int, int] = {}  # by unresponsive session; 0 once it is absent
         self._permits: dict[int, Permit] = {}
+        self.settled: Any = None  # the moment after the old permits of this slot have merged
         self._clock_ms = 0
         self._begin_slot()
 
@@ -274,6 +275,10 @@ class Turns:
                 self._review_hopes(may_revive=operation.units < old.units)
         elif event.kind == "marked":
             self._on_marked(event, request, waiter)
+        elif event.cause == causes.MERGED:  # `ExactCounters` has checked the result
+            if event.revision == self.settled.revision:
+                self._permits = {token: Permit(*mark[:3]) for token, mark in self.settled.marks.items() if mark.units}
+                self._review_hopes()
         elif event.kind == "unmarked":
             if self._permits.pop(event.token, None) and event.cause != causes.ELAPSED:
                 self._review_hopes(may_revive=True)

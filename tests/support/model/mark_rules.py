@@ -38,6 +38,7 @@ from .mark_steps import (
     Step,
     find_limit,
     is_marked,
+    is_period,
     list_limits,
     list_marks,
     list_names,
@@ -132,10 +133,12 @@ def _may_end(step: Step, event: Event, mark: Mark) -> bool:
             return step.after.is_due(mark)
         case causes.NAMESPACE_DROPPED, operation:
             return operation == DropNamespace(mark.name[0], force=True) or is_dropped(step.before.sweeps, mark)
-        case (causes.RELEASED, Release(token) | AdjustPermit(_, _, token, 0)) | (causes.BROKEN, Break(token)):
+        case causes.RELEASED, Release(token) | AdjustPermit(_, _, token, 0):
+            return token == event.token and not mark.is_counter
+        case causes.BROKEN, Break(token):
             return token == event.token
-        case causes.BROKEN, ClearMarks() as clear:
-            return _selects(clear, event.token, mark)
+        case causes.BROKEN, ClearMarks():
+            return _selects(step, event.token, mark)
         case causes.CANCELLED, Cancel(claim):
             return (mark.claim, mark.session) == (claim, step.command.session)
         case causes.CANCELLED, Withdraw():
@@ -143,9 +146,12 @@ def _may_end(step: Step, event: Event, mark: Mark) -> bool:
     return False
 
 
-def _selects(clear: ClearMarks, token: int, mark: Mark) -> bool:
+def _selects(step: Step, token: int, mark: Mark) -> bool:
+    clear, (namespace, path) = step.operation, mark.name
     name = clear.namespace, clear.path
-    return (_covers(name, mark.name) if clear.below else name == mark.name) and token <= (clear.upto or token)
+    is_quota = step.before.version >= versions.COUNTERS and mark.units and is_period(mark.name)
+    names = (mark.name, (namespace, path[:-1])) if is_quota else (mark.name,)
+    return (_covers(name, mark.name) if clear.below else name in names) and token <= (clear.upto or token)
 
 
 def _must_have_ended(step: Step, token: int, mark: Mark) -> bool:
@@ -154,7 +160,7 @@ def _must_have_ended(step: Step, token: int, mark: Mark) -> bool:
         return False
     if isinstance(step.operation, ClearMarks) and isinstance(step.result, Purged):
         is_current = token in before.list_current_marks()  # an elapsed one no longer counts, and is removed in its turn
-        return is_current and _selects(step.operation, token, mark) and token > step.result.cursor
+        return is_current and _selects(step, token, mark) and token > step.result.cursor
     drops = [event.namespace for event in step.events if event.kind == "namespace_dropped"]
     if mark.name[0] in drops or is_dropped(before.sweeps, mark):
         return not is_dropped(after.sweeps, mark)

@@ -4,6 +4,7 @@ A step is one command, a session's return, or the work that an entry does before
 copied, so the checks do not depend on the indexes of the code that they judge.
 """
 
+import re
 from collections.abc import Iterator
 from copy import copy
 from dataclasses import dataclass, replace
@@ -31,6 +32,14 @@ class Mark(NamedTuple):
     owner: str
     fingerprint: bytes = b""
     result: bytes = b""
+
+    @property
+    def is_counter(self) -> bool:
+        return bool(self.units) and not self.session
+
+
+def is_period(name: Name) -> bool:
+    return len(name[1]) > 1 and re.fullmatch(r"quota-(month|day|[1-9]\d*ms)@[-\d:.TZ]+", name[1][-1]) is not None
 
 
 def list_marks(state: StateMachine) -> dict[int, Mark]:
@@ -110,6 +119,7 @@ class Moment:
         self.clock_ms, self.revision, self.grant_from = header.clock_ms, header.revision, header.grant_from
         self.sweeps, self.version, self.last_claim = header.sweeps, header.version, header.last_claim
         self.marks = list_marks(state)
+        self.set_at_ms = {mark.token: mark.since_ms for mark in tables["marks"].records()}
         self.claims: dict[int, ClaimRecord] = {claim.claim: copy(claim) for claim in tables["claims"].records()}
         self.counts = {number: len(claim.resources) for number, claim in self.claims.items()}  # of the names it needs
         for claim in self.claims.values():
@@ -149,6 +159,7 @@ class Step:
     after: Moment
     command: Command | None = None
     result: Any = None
+    is_settling: bool = False  # old permits merge, which `counter_rules` checks instead of all other rules
     is_tick: bool = False  # the start of a batch, where deadlines fire
     events: tuple[Event, ...] = ()  # a repeated "marked" is called "extended" or "adjusted" here
     moves: tuple[Move, ...] = ()
@@ -249,17 +260,27 @@ def apply_in_steps(state: StateMachine, slot: int, entry: Entry, **options: bool
         resume()
         cut()
 
+    def observe_settling() -> Any:
+        if not any(is_period((mark.namespace, mark.path)) for mark in state.marks.records()):
+            return settle()
+        cut()
+        awaited = settle()
+        cut()
+        steps[-1].is_settling = True
+        return awaited
+
     def observe_enqueue(claim: ClaimRecord) -> None:
         enqueue(claim)
         moves.append(Move(state.revision, copy(claim)))
 
     enqueue, state.marks.enqueue = state.marks.enqueue, observe_enqueue
+    settle, state.marks.settle_permits = state.marks.settle_permits, observe_settling
     on_return, resume = state.open_sessions.on_return, state.absences.resume
     state._execute, state.open_sessions.on_return, state.absences.resume = observe, observe_return, observe_moves
     try:
         outcome = state.apply(slot, entry, **options)
     finally:
-        del state._execute, state.absences.resume, state.marks.enqueue
+        del state._execute, state.absences.resume, state.marks.enqueue, state.marks.settle_permits
         state.open_sessions.on_return = on_return
     if not steps or moves or steps[-1].after.revision != state.revision:
         cut()

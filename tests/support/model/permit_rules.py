@@ -14,7 +14,8 @@ from lessor.core.wire.commands import AdjustPermit, Claim, ClaimPermits
 from lessor.core.wire.events import Event
 from lessor.core.wire.results import COUNT_TOO_LARGE, ClaimStatus, Failed, NotHeld, PermitInfo, Pong
 
-from .mark_rules import find_first, is_hopeless, list_settled_waiters, wants_permit
+from .counter_rules import check_counters
+from .mark_rules import RULES, find_first, is_hopeless, list_settled_waiters, wants_permit
 from .mark_steps import Limit, Mark, Name, Step, count_units, list_limits, list_names, list_places
 
 
@@ -33,7 +34,7 @@ def check_all_or_nothing(step: Step) -> Iterator[str]:
     if served != told:
         yield f"claims {served} got permits, but claims {told} were told so"
     withdrawn = {event.claim for event in step.events if (event.kind, event.cause) == ("unmarked", causes.CANCELLED)}
-    if left := [mark for mark in step.after.marks.values() if mark.claim in withdrawn]:
+    if left := [mark for mark in step.after.marks.values() if mark.claim in withdrawn and not mark.is_counter]:
         yield f"a withdrawn claim has kept {left}"
 
 
@@ -157,7 +158,7 @@ def check_adjustments(step: Step) -> Iterator[str]:
     expected = permit = step.before.marks.get(token)
     if isinstance(result, Failed) and result.code != COUNT_TOO_LARGE:
         is_right = True
-    elif token not in marks or permit.name != name or not permit.units:
+    elif token not in marks or permit.name != name or not permit.units or permit.is_counter:
         is_right = result == NotHeld()
     elif count_units(marks, name) - permit.units + operation.units > limits.SEMAPHORE_LIMIT_MAX:
         is_right = isinstance(result, Failed)
@@ -190,9 +191,16 @@ def check_usage(step: Step) -> Iterator[str]:
             reports += [(status, marks) for status in step.notices if status.claim == event.claim]
     for status, marks in reports:
         own = {token: mark for token, mark in marks.items() if mark.claim == status.claim and not after.is_due(mark)}
+        own = {token: mark for token, mark in own.items() if not mark.is_counter}
         expected = tuple(describe(marks, token, mark.name) for token, mark in own.items() if mark.units)
         if status.cause == causes.MARKED and status.permits != expected:
             yield f"{status.permits} were reported instead of {expected}"
 
 
 PERMIT_RULES = (check_all_or_nothing, check_places, check_hope, check_adjustments, check_usage)
+
+
+def list_violations(step: Step) -> Iterator[str]:
+    """Apply all the rules about marks."""
+    for rule in (check_counters,) if step.is_settling else (*RULES, *PERMIT_RULES):
+        yield from (f"{rule.__name__}: {violation}" for violation in rule(step))

@@ -11,6 +11,7 @@ from typing import Final
 
 from .... import limits
 from ....wire.codec import INT_MAX
+from ....wire.quota_periods import find_margin_ms
 from ....wire.resources import Resource
 from ...containers import fit_tree
 from ...containers.sorted_queue import AppendQueue, ClaimQueue, SortedQueue
@@ -27,9 +28,20 @@ class Window:
     It stores no limit. Each claim brings its own, so a deploy can change it.
     """
 
-    __slots__ = ("elapsed", "hopeless", "permits", "unfit", "units", "units_by_session", "waiting", "waiting_units")
+    __slots__ = (
+        "elapsed",
+        "hopeless",
+        "margin_ms",
+        "permits",
+        "unfit",
+        "units",
+        "units_by_session",
+        "waiting",
+        "waiting_units",
+    )
 
-    def __init__(self) -> None:
+    def __init__(self, margin_ms: int = 0) -> None:
+        self.margin_ms = margin_ms  # nonzero for the period of a quota
         self.permits: list[MarkRecord] = []  # in the order in which they end
         self.units = 0
         self.elapsed = 0  # how many permits have left the window, but are still stored
@@ -142,6 +154,7 @@ class MarkIndex:
         self.by_token: dict[int, MarkRecord] = {}  # oldest first
         self.names: dict[tuple[str, ...], MarkRecord] = {}
         self.windows: dict[tuple[str, ...], Window] = {}
+        self.periods: dict[tuple[str, ...], dict[tuple[str, ...], None]] = {}  # the names of windows, by quota
 
     def is_empty(self) -> bool:
         return not (self.names or self.windows)
@@ -199,10 +212,16 @@ class MarkIndex:
     def _ensure_window(self, path: tuple[str, ...]) -> Window:
         window = self.windows.get(path)
         if window is None:
-            window = self.windows[path] = Window()
+            window = self.windows[path] = Window(find_margin_ms(path))
+            if window.margin_ms:
+                self.periods.setdefault(path[:-1], {})[path] = None
         return window
 
     def _drop_if_idle(self, path: tuple[str, ...]) -> None:
         window = self.windows[path]
         if not (window.permits or window.elapsed or window.waiting or window.hopeless):
             del self.windows[path]
+            if window.margin_ms:
+                del self.periods[path[:-1]][path]
+                if not self.periods[path[:-1]]:
+                    del self.periods[path[:-1]]

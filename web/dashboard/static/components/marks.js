@@ -46,6 +46,10 @@ export function describeRateLimit({ units, waiting, per, next_free_in }) {
   return `Rate limit: ${formatCount(units, "unit")} used${times}. ${formatCount(waiting, "call")} waiting.`;
 }
 
+export function describeQuota({ period, units, resets_in }) {
+  return `Quota: ${formatCount(units, "unit")} used in the period ${period}. It resets in ${formatDuration(resets_in)}.`;
+}
+
 function showClearDialog({ path, token }) {
   showDialog({
     id: "break",

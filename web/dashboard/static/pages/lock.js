@@ -3,7 +3,7 @@ import { blockerChain } from "../components/blockers.js";
 import { showBreakDialog } from "../components/break-dialog.js";
 import { activityCharts } from "../components/charts.js";
 import { claimKey, DATA, describePool, EXPIRY, HELD_FOR, HOLDER, TOKEN } from "../components/lease-columns.js";
-import { describeRateLimit, markVerdict } from "../components/marks.js";
+import { describeQuota, describeRateLimit, markVerdict } from "../components/marks.js";
 import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
 import { unheldVerdict } from "../components/unheld.js";
@@ -117,9 +117,10 @@ function findResource(lease, lock) {
 }
 
 function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
-  const { closed_for, lapsed, pins, semaphore, register_version, mark, rate_limit, standbys } = details;
+  const { closed_for, lapsed, pins, semaphore, register_version, mark, rate_limit, quotas, standbys } = details;
   const notes = [
     rate_limit && describeRateLimit(rate_limit),
+    ...quotas.map(describeQuota),
     waiters.total > details.throttled.length && `${formatCount(waiters.total, "waiter")} in the queue.`,
     standbys.length > 0 && `${formatCount(standbys.length, "replica")} standing by to plan a spread, which is normal.`,
     pins.length > 0 && `Pinned by ${pins.map(escapeInvisible).join(", ")}, so its leases do not expire.`,
@@ -129,7 +130,7 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
       `${escapeInvisible(lapsed.holder)} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
   ];
   const isFree = !holders.total && !waiters.total && !closed_for && !mark;
-  const isKnown = Boolean(isUsed || lapsed || pins.length || semaphore || register_version || rate_limit);
+  const isKnown = Boolean(isUsed || lapsed || pins.length || semaphore || register_version || rate_limit || quotas.length);
   const verdict = isFree
     ? unheldVerdict(lock, isKnown, mayBeWork)
     : html`<p class="verdict">${holders.total ? describeHolders(holders, lock) : "The lock is not held."}</p>`;
