@@ -14,19 +14,25 @@ except ModuleNotFoundError as error:
         raise
     raise ImportError(f"lessor.testing requires the server extra ({error}); {explain_install('testing')}") from error
 
+from ..client.clock import shift_date
+from ..client.durations import to_milliseconds
 from ..client.ops.status import ClusterStatus
 from ..client.shared.lease import BaseLease
+from ..client.shared.refusals import Refusals
 from ..client.shared.settings.client_config import IMPLICIT_NAMESPACE, Options
 from ..client.shared.settings.location import current_settings, resolve
 from ..client.sync.client import Client, connect
+from ..client.sync.inspector import Inspector
 from ..client.views import LeaseView
 from ..core import limits
 from ..core.durations import Duration, to_seconds
 from ..core.errors import BadRequest
+from ..core.wire.validation import check_flag
 from ..platforms.fd_limits import ensure_fd_limit, estimate_node_fds
 from ..platforms.posix import require_posix
 from ..storage.token_floor import TokenFloor
 from ..transport.ports import AddressInUse, reserve_base_port
+from . import skipping
 from .admin import end_session
 from .launcher import HOST, STATUS_TIMEOUT_S, ClusterFailed, Launcher
 from .network import BIND_ATTEMPTS, CLIENTS, Network
@@ -37,6 +43,9 @@ __all__ = ["Cluster", "ClusterFailed"]
 TIMEOUT_S: Final = 60.0
 POLL_INTERVAL_S: Final = 0.05
 """Each poll queries all nodes, which costs a few milliseconds of CPU."""
+
+SKIP_MS_MAX: Final = 10 * limits.MARK_MS_MAX
+"""Ten years. A longer skip is probably a timestamp that was passed as a duration."""
 
 FDS_PER_ROUTE: Final = 19
 """The proxy's descriptors for the traffic to one node from another, or from a client."""
@@ -132,6 +141,38 @@ class Cluster:
         """
         return self._launcher.wait_for_leader(to_seconds(timeout, "timeout"), other_than=other_than)
 
+    # --- time --------------------------------------------------------------------------------------------------------
+
+    def advance(self, duration: Duration, *, date: bool = True) -> None:
+        """Skip time for rate limits, `once` and jobs, in all namespaces. The calls that wait for those are then served.
+
+        Leases, sessions and timeouts stay in real time. To end a lease, use `expire`.
+
+        Args:
+            duration: how much time to skip, up to ten years.
+            date: also move the date by which lessor names periods and dates jobs in this process, until the cluster
+                closes. Pass False if something else moves it, such as time-machine or another cluster's `advance`.
+
+        Raises:
+            BadRequest: an argument is invalid.
+            ValueError: no node is running.
+            Unavailable: clients cannot reach a leader. Part of the skip may have happened.
+        """
+        skipped_ms = to_milliseconds(duration, "duration", 0, SKIP_MS_MAX)
+        check_flag("date", date)
+        if not self.running:
+            raise ValueError("no node is running")
+        with self._connect() as client:
+            # The date moves before the marks, because a call that they wake may read it. Other threads can then set
+            # marks for the new date at once, so only the marks that exist before it moves are aged.
+            inspector = Inspector(client)
+            last_token = inspector.clear_marks(skipping.make_request(skipped_ms)).cursor
+            if date:
+                shift_date(skipped_ms)
+                self._cleanup.callback(shift_date, -skipped_ms)
+            inspector.clear_marks(skipping.make_request(skipped_ms, upto=last_token))
+            Refusals.on_time_skipped()
+
     # --- faults ------------------------------------------------------------------------------------------------------
 
     def kill(self, node: int) -> None:
@@ -216,9 +257,7 @@ class Cluster:
             ValueError: the lease has no session because it is detached or has ended.
             Unavailable: clients cannot reach a leader.
         """
-        with connect(
-            self.endpoints, "default", request_timeout=TIMEOUT_S, description="lessor.testing", key=self.key
-        ) as client:
+        with self._connect() as client:
             views = client.leases(all_namespaces=True)
             if not isinstance(session, int):
                 token = session.token
@@ -230,6 +269,9 @@ class Cluster:
                     client.release(view.token)
         self._launcher.wait_until(lambda: self._try_end_session(session), f"session {session} to end", TIMEOUT_S)
         return session
+
+    def _connect(self) -> Client:
+        return connect(self.endpoints, "default", request_timeout=TIMEOUT_S, description="lessor.testing", key=self.key)
 
     def _validate_node(self, node: int) -> None:
         if node not in self.nodes:

@@ -8,9 +8,10 @@ import threading
 from pathlib import Path
 from typing import NoReturn
 
-from ..actors.node import Node, NodeConfig
+from ..actors.node import NodeConfig
 from ..storage.token_floor import TokenFloor
 from ..transport.ports import AddressInUse
+from .skipping import SkippingNode
 
 
 def main(config_literal: str) -> int:
@@ -23,7 +24,7 @@ def main(config_literal: str) -> int:
         fields["token_floor"] = TokenFloor(*floor)
     config = NodeConfig(**fields | {"data": Path(fields["data"]), "keys": fields["keys"] and Path(fields["keys"])})
     try:
-        with Node(config, on_fatal=_exit_on_failure) as node:
+        with SkippingNode(config, on_fatal=_exit_on_failure) as node:
             node.start()
             _notify_parent("ready")
             signal.sigwait({signal.SIGTERM})

@@ -9,12 +9,13 @@ from typing import Any
 
 from ..actors.base import RoleActor
 from ..actors.inbox import Batch
-from ..actors.node import Node, NodeConfig
+from ..actors.node import NodeConfig
 from ..client.runtime.interpreter import build_command
 from ..core import limits
 from ..core.effects import Role, Send
 from ..transport.ports import AddressInUse
 from .launcher import HOST, ClusterFailed, ProcessHandle, spawn
+from .skipping import SkippingNode
 
 
 class RunState:
@@ -65,8 +66,8 @@ class _Stoppable(RoleActor):
             super().finish()
 
 
-class StoppableNode(Node):
-    """A production node whose roles can be paused and killed through `state`."""
+class StoppableNode(SkippingNode):
+    """A node whose roles can be paused and killed through `state`."""
 
     def __init__(self, config: NodeConfig) -> None:
         self.state = RunState()

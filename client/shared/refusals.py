@@ -6,7 +6,7 @@ which a fork or an interrupt could leave held. Threads that race can lose a reco
 
 from collections import deque
 from dataclasses import dataclass
-from typing import Final
+from typing import ClassVar, Final
 
 FLOOD_REFUSALS: Final = 10
 """This many refusals of one limit within `REPEAT_MS` are a flood. The service can easily afford fewer."""
@@ -45,15 +45,21 @@ class _Pressure:
 class Refusals:
     """The recent refusals of one client. All times are on its own clock."""
 
+    _skips: ClassVar[int] = 0
+
     def __init__(self) -> None:
         self._by_limit: dict[Limit, _Pressure] = {}
         self._freed_ms: dict[tuple[str, tuple[str, ...]], int] = {}
         self._all_freed_ms = -1
+        self._skips_seen = self._skips
 
     def repeat(self, limit: Limit, cost: int, now_ms: int) -> int:
         """Return the time to wait with which to refuse a call, or 0 if it must ask the service."""
         if (pressure := self._by_limit.get(limit)) is None:
             return 0
+        if self._skips_seen != (skips := self._skips):
+            self._on_all_freed(now_ms)
+            self._skips_seen = skips
         if len(pressure.refused_ms) < FLOOD_REFUSALS or now_ms - pressure.refused_ms[0] >= REPEAT_MS:
             return 0
         freed_ms = self._freed_ms.get(limit[:2], self._all_freed_ms)
@@ -88,6 +94,14 @@ class Refusals:
     def on_freed(self, namespace: str, path: tuple[str, ...], now_ms: int) -> None:
         """Ignore all refusals of a name so far, including those that other threads have yet to record."""
         if len(self._freed_ms) >= LIMITS_MAX:
-            self._all_freed_ms = now_ms
-            self._freed_ms.clear()
+            self._on_all_freed(now_ms)
         self._freed_ms[namespace, path] = now_ms
+
+    def _on_all_freed(self, now_ms: int) -> None:
+        self._all_freed_ms = now_ms
+        self._freed_ms.clear()
+
+    @classmethod
+    def on_time_skipped(cls) -> None:
+        """Have every client in this process ignore its refusals so far, because a test has skipped time."""
+        cls._skips += 1

@@ -1,0 +1,67 @@
+"""Skips time in a test cluster by making its marks older. The lease clock stays put, so no holder loses anything.
+
+The request is a `ClearMarks` on a reserved name, so it is authorized, logged, retried and replayed like any other
+command. Only a `SkippingNode` gives it this meaning. To any other node, it clears a name that has no marks.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from operator import attrgetter
+from typing import Final, override
+
+from ..actors.learner import LearnerActor
+from ..actors.node import Node
+from ..core.paxos.learner import Learner
+from ..core.state.machine import Session, StateMachine
+from ..core.wire.commands import DEFAULT_NAMESPACE, ClearMarks
+from ..core.wire.results import Purged, Result
+
+_PREFIX: Final = ("lessor.testing", "advance")
+
+
+def make_request(skipped_ms: int, upto: int = 0) -> ClearMarks:
+    """Return a request to age the marks with tokens up to `upto`. The cursor in its response is the latest token."""
+    return ClearMarks(DEFAULT_NAMESPACE, (*_PREFIX, str(skipped_ms)), below=False, reason="a skip in time", upto=upto)
+
+
+def _handle(
+    state: StateMachine, clear: Callable[[ClearMarks, Session], Result], request: ClearMarks, session: Session
+) -> Result:
+    if request.namespace != DEFAULT_NAMESPACE or request.path[:-1] != _PREFIX or not request.path[-1].isdecimal():
+        return clear(request, session)
+    _age_marks(state, int(request.path[-1]), request.upto)
+    return Purged(0, state.header.last_token)
+
+
+def _age_marks(state: StateMachine, skipped_ms: int, upto: int) -> None:
+    """Move marks into the past. The state machine then ends those that are due, as it does after a downtime."""
+    marks = state.marks
+    aged = [mark for mark in marks.records() if mark.token <= upto]
+    windows = {marks.window(mark.namespace, mark.path) for mark in aged if mark.units}
+    for mark in aged:
+        marks.usage.unschedule(mark)
+        # The lease clock starts at 0, no message can carry a negative time, and a mark must begin before it ends.
+        mark.since_ms, mark.ends_at_ms = max(0, mark.since_ms - skipped_ms), max(1, mark.ends_at_ms - skipped_ms)
+        marks.usage.schedule(mark)
+        marks.changed[mark.token] = None
+    for window in windows:  # its permits may not all have moved equally far
+        window.permits.sort(key=attrgetter("ends_at_ms", "token"))
+    if aged and state.waiting:  # a waiter that could not fit before its timeout may fit now
+        state.waiters.postponed.add_all()
+
+
+class _SkippingLearner(Learner):
+    @override
+    def _adopt_state(self, state: StateMachine) -> None:
+        state.wrap_handler(ClearMarks, partial(_handle, state))
+        super()._adopt_state(state)
+
+
+class _SkippingActor(LearnerActor):
+    core_class = _SkippingLearner
+
+
+class SkippingNode(Node):
+    """A production node that also obeys `make_request`."""
+
+    learner_class = _SkippingActor
