@@ -1,12 +1,13 @@
 """Measures what `once`, `rate_limit` and `lock_any` cost, on one node in a separate process.
 
-    python -m bench.marks [--only events|state|permits|flood|pool] [--scale 1] [--rounds 5]
+    python -m bench.marks [--only events|state|permits|quotas|flood|pool] [--scale 1] [--rounds 5]
 
 - `events`: the requests for a new event and for a duplicate, and the CPU time of an event in a worker that has handled
   50,000, beside a fresh worker.
 - `state`: the node's memory for each of 300,000 done marks, and the time to load one at a restart, beside leases.
 - `permits`: the time of a permit with limits of 10 and 10,000, whose windows are nine tenths full. If `redis-server`
   is installed, it also runs the moving window of the `limits` package, on a Redis that syncs each write.
+- `quotas`: the time of a permit of a monthly quota and of `usage()`, beside the fixed window of `limits`.
 - `flood`: the time of a refusal on a limit that stays exhausted, also beside `limits`, and the requests that it causes.
 - `pool`: a free pool beside a plain lock. Then the node's memory for each of 2,000 waiters on 500 names, beside waiters
   for one name, and the cost of a release, beside a queue of 200. Then 400 callers each take one of 500 names, beside a
@@ -29,6 +30,8 @@ from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
+
+lazy import limits
 
 import lessor
 from lessor.core.wire.commands import Claim, Release
@@ -162,6 +165,34 @@ def take_permit(client: lessor.Client, name: str, limit: int) -> None:
         pass
 
 
+def measure_quotas(scale: float, rounds: int) -> None:
+    def time_calls(call: Callable[[], object]) -> float:
+        began = time.perf_counter()
+        for _ in range(count):
+            call()
+        return (time.perf_counter() - began) / count
+
+    def make_quota() -> lessor.RateLimit:
+        return client.rate_limit("calls", 10**9, every="month", tz="Europe/Paris", timeout=0)
+
+    def take() -> None:
+        with make_quota():
+            pass
+
+    count = int(300 * scale)
+    with ExitStack() as stack:
+        client = stack.enter_context(lessor.connect(stack.enter_context(run_node()).endpoints, request_timeout=300))
+        calls = {"a permit of a quota": take, "usage()": lambda: make_quota().usage()}
+        if shutil.which("redis-server"):
+            limiter = limits.strategies.FixedWindowRateLimiter(stack.enter_context(run_redis()))
+            item = limits.RateLimitItemPerMonth(10**9)
+            calls["a hit of limits on Redis"] = partial(limiter.hit, item, "calls")
+            calls["its get_window_stats()"] = partial(limiter.get_window_stats, item, "calls")
+        times = alternate(rounds, *[partial(time_calls, call) for call in calls.values()])
+    for label, seconds in zip(calls, times, strict=True):
+        print(f"{label}: {seconds * 1e6:.0f} µs")
+
+
 def measure_flood(scale: float, rounds: int) -> None:
     def time_refusals(take: Callable[[str, int], None]) -> float:
         refusals, began = 0, time.perf_counter()
@@ -188,9 +219,13 @@ def measure_flood(scale: float, rounds: int) -> None:
 
 
 @contextmanager
-def run_redis_limiter() -> Iterator[Any]:
-    import limits
+def run_redis() -> Iterator[Any]:
+    with tempfile.TemporaryDirectory() as folder, run_server("Redis", Path(folder, "redis")) as server:
+        yield limits.storage.RedisStorage(f"redis://{server.endpoints[0]}")
 
+
+@contextmanager
+def run_redis_limiter() -> Iterator[Any]:
     def take(name: str, limit: int, cost: int = 1) -> None:
         if not limiter.hit(limits.RateLimitItemPerHour(limit), name, cost=cost):
             raise lessor.AcquireTimeout(name)
@@ -199,10 +234,8 @@ def run_redis_limiter() -> Iterator[Any]:
         for name in set(names):
             take(name, limit, limit * 9 // 10)
 
-    with tempfile.TemporaryDirectory() as folder, run_server("Redis", Path(folder, "redis")) as server:
-        limiter = limits.strategies.MovingWindowRateLimiter(
-            limits.storage.RedisStorage(f"redis://{server.endpoints[0]}")
-        )
+    with run_redis() as storage:
+        limiter = limits.strategies.MovingWindowRateLimiter(storage)
         yield take, prepare
 
 
@@ -325,6 +358,7 @@ def main() -> None:
         "events": measure_events,
         "state": measure_state,
         "permits": measure_permits,
+        "quotas": measure_quotas,
         "flood": measure_flood,
         "pool": measure_pool,
     }

@@ -11,9 +11,11 @@ from typing import Final, override
 
 from ..actors.learner import LearnerActor
 from ..actors.node import Node
+from ..core import limits
 from ..core.paxos.learner import Learner
 from ..core.state.machine import Session, StateMachine
 from ..core.wire.commands import DEFAULT_NAMESPACE, ClearMarks
+from ..core.wire.quota_periods import find_margin_ms
 from ..core.wire.results import Purged, Result
 
 _PREFIX: Final = ("lessor.testing", "advance")
@@ -38,7 +40,12 @@ def _age_marks(state: StateMachine, skipped_ms: int, upto: int) -> None:
     marks = state.marks
     aged = [mark for mark in marks.records() if mark.token <= upto]
     windows = {marks.window(mark.namespace, mark.path) for mark in aged if mark.units}
+    # `since_ms` may be unable to move far enough, so the permits of quotas cannot be left to settle by themselves.
     for mark in aged:
+        is_old = state.clock_ms - mark.since_ms + skipped_ms >= limits.PERMIT_SETTLES_MS
+        if is_old and mark.units and not mark.is_counter and find_margin_ms(mark.path) and not marks.find_elapsed():
+            marks.settle(mark)
+    for mark in filter(lambda each: marks.record(each.token), aged):
         marks.usage.unschedule(mark)
         # The lease clock starts at 0, no message can carry a negative time, and a mark must begin before it ends.
         mark.since_ms, mark.ends_at_ms = max(0, mark.since_ms - skipped_ms), max(1, mark.ends_at_ms - skipped_ms)

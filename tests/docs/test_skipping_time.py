@@ -1,4 +1,4 @@
-"""Runs the guide's tests that skip time, as a user would. freezegun must not patch the modules of this process."""
+"""Runs the manual's tests that skip time, as a user would. freezegun must not patch the modules of this process."""
 
 import os
 import subprocess
@@ -14,7 +14,16 @@ from .manual import example
 def test_the_examples_pass(tmp_path: Path) -> None:
     pytest.importorskip("freezegun")
     pytest.importorskip("time_machine")
-    source = "\n".join(block.text for block in example("def send_digest").section())
+    run_tests(tmp_path, "\n".join(block.text for block in example("def send_digest").section()))
+
+
+@pytest.mark.slow
+def test_the_service_with_plans_passes_its_tests(tmp_path: Path) -> None:
+    (tmp_path / "service.py").write_text(example("CALLS_A_DAY =").text, encoding="utf-8")
+    run_tests(tmp_path, example("from service import api").text)
+
+
+def run_tests(tmp_path: Path, source: str) -> None:
     (tmp_path / "test_it.py").write_text(source, encoding="utf-8")
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-W", "error", "-p", "lessor.testing.pytest_plugin"],

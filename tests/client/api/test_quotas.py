@@ -11,6 +11,7 @@ import pytest
 import lessor
 from lessor import AcquireTimeout, BadRequest
 from lessor.client.shared.marks.calendars import parse_calendar
+from lessor.client.sync.inspector import Inspector
 from lessor.core import limits
 from lessor.testing import Cluster
 
@@ -205,3 +206,17 @@ def test_the_right_to_hold_a_name_covers_its_periods_and_their_counters(tmp_path
             assert quota.usage().used == 15
             with pytest.raises(lessor.NotAllowed):
                 client.rate_limit("other", 100, every="month").usage()
+
+
+def test_a_skip_settles_permits_and_reopens_only_the_periods_that_are_over():
+    with Cluster(1) as cluster:
+        client = cluster.client()
+        daily, monthly = (client.rate_limit("calls", 2, every=every, timeout=0) for every in ("1d", "month"))
+        cluster.advance(monthly.usage().reset_after + 1)
+        with daily & monthly as (first, _), daily & monthly as (second, _):
+            cluster.advance("15m")
+        assert (first.adjust(0), second.adjust(0), Inspector(client).count_marks()) == (False, False, 2)
+        cluster.advance("1d")
+        assert [each.used for each in (daily & monthly).usage()] == [0, 2]
+        cluster.advance("31d")
+        assert (monthly.usage().used, client.about("calls").units) == (0, 0)
