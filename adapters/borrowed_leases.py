@@ -73,5 +73,5 @@ def advising_to_borrow(resources: list[Resource]) -> Iterator[None]:
     except (LockMisused, AcquireTimeout) as error:
         leases = [lease for lease in list_block_leases() if lease.held and has_default_names(lease)]
         if any(covers(held, wanted) for lease in leases for held in lease.resources for wanted in resources):
-            error.args = (f"{error}. To commit under the enclosing lock, pass its lease instead of the name",)
+            error.args = (f"{error}. To commit inside the enclosing lock's block, pass its lease instead of the name",)
         raise

@@ -39,7 +39,8 @@ def watch_work() -> WorkWatch | None:
 
 
 def _has_sessions() -> bool:
-    return hasattr(get_loaded("sqlalchemy.orm", "Session"), "get_transaction")
+    """The second name is new in SQLAlchemy 2."""
+    return all(isinstance(get_loaded("sqlalchemy.orm", name), type) for name in ("Session", "DeclarativeBase"))
 
 
 def is_session_in_begin(value: Any) -> bool:

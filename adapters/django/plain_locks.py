@@ -96,5 +96,5 @@ def _make_error(problem: str) -> LockMisused:
         f"{problem}, so an update could be lost; replace that lock with lessor.adapters.django.locked_transaction, or "
         "take it before the transaction begins and release it after the commit (with ATOMIC_REQUESTS, decorate the "
         "view with transaction.non_atomic_requests), or pass the whole locked function to transaction.on_commit, never "
-        "only its write; if the lock protects something else than rows, such as an API, pass guards_rows=False"
+        "only its write; if the lock protects something other than rows, such as an API, pass guards_rows=False"
     )

@@ -9,6 +9,7 @@ from sqlalchemy.orm import Session
 from sqlalchemy.util import greenlet_spawn
 
 from ...client.aio.task_id import current_task
+from .activity import may_have_written
 
 
 class Locks(Protocol):
@@ -31,6 +32,7 @@ class WorkTransaction:
         self._owner, self._locks, self._transaction = owner, locks, owner.get_transaction()
         self._thread = threading.current_thread()
         self._task = cast("asyncio.Task[Any]", current_task()) if is_async else None
+        self._had_written = isinstance(owner, Connection) or may_have_written(owner)  # before the lock
         locks.watch_writes()
 
     def is_open(self) -> bool:
@@ -45,8 +47,7 @@ class WorkTransaction:
         if self._task is not None and not self._task.done() and self._task is not current_task():
             return False
         is_elsewhere = self._task is None and self._thread is not threading.current_thread()
-        is_unknown = is_elsewhere or isinstance(self._owner, Connection)
-        return self.is_open() and (is_unknown or self._locks.may_have_written())
+        return self.is_open() and (is_elsewhere or self._had_written or self._locks.may_have_written())
 
     def roll_back(self) -> None:
         """Roll back now if that is safe here, and otherwise when the transaction's own thread or loop commits."""

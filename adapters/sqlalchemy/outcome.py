@@ -1,69 +1,81 @@
-"""Tells how a session's current transaction ends.
+"""Tells how a session's current transaction or savepoint ends.
 
-SQLAlchemy cannot remove a listener while it calls them, so each session gets one set, and keeps it.
+No event says so reliably: another listener of `after_commit` can raise before ours, and a commit that has reached the
+database would then pass for a lost one.
 """
 
 from collections.abc import Callable
+from functools import wraps
+from typing import Any
 
-from sqlalchemy import event
+from sqlalchemy import Connection
 from sqlalchemy.orm import Session, SessionTransaction
 
 from ...client.runtime.process import Finalizer
+lazy from ...fencing.connections import connections_of
 
 type OnOutcome = Callable[[bool], None]
-type OnRollback = Callable[[Session, SessionTransaction], None]
 
 
-class _Listeners:
-    def __init__(self, session: Session) -> None:
-        self.waiting: dict[int, list[OnOutcome]] = {}  # by the ID of the transaction or savepoint that has the changes
-        self.on_rollback: list[OnRollback] = []
-        self._is_committed = False
-        event.listen(session, "after_commit", self._note_commit)
-        event.listen(session, "after_transaction_end", self._note_end)
-        event.listen(session, "after_soft_rollback", self._note_rollback)
-        Finalizer(session, self._note_collection)
-
-    def _note_commit(self, _session: Session) -> None:
-        self._is_committed = True
-
-    def _note_end(self, _session: Session, transaction: SessionTransaction) -> None:
-        if transaction.parent is not None and not transaction.nested:  # that of a flush
-            return
-        is_committed, self._is_committed = self._is_committed, False
-        callbacks = self.waiting.pop(id(transaction), [])
-        if transaction.parent is None:
-            self.on_rollback.clear()
-        elif is_committed:
-            self.waiting.setdefault(id(transaction.parent), []).extend(callbacks)
-            return
-        for callback in callbacks:
-            callback(is_committed)
-
-    def _note_rollback(self, session: Session, transaction: SessionTransaction) -> None:
-        for callback in self.on_rollback:
-            callback(session, transaction)
-
-    def _note_collection(self) -> None:
-        for callbacks in self.waiting.values():
-            for callback in callbacks:
-                callback(False)
+def autocommits(connection: Connection) -> bool:
+    pooled: Any = connection.connection
+    driver = pooled.driver_connection
+    if connection.dialect.name == "sqlite":
+        is_enabled = driver.isolation_level is None or getattr(driver, "autocommit", None) is True
+        return is_enabled and not driver.in_transaction
+    if hasattr(driver, "get_autocommit"):  # MySQL's drivers
+        return bool(driver.get_autocommit())
+    return getattr(pooled.dbapi_connection, "autocommit", None) is True
 
 
-def _get_listeners(session: Session) -> _Listeners:
-    listeners: _Listeners | None = vars(session).get("_lessor_listeners")
-    return listeners or vars(session).setdefault("_lessor_listeners", _Listeners(session))
+def has_nothing_to_commit(session: Session) -> bool:
+    """Return whether each connection of a session is in autocommit mode, or has ended its transaction by itself."""
+    connections = connections_of(session)
+    is_open = [not each.invalidated and each.in_transaction() and not autocommits(each) for each in connections]
+    return bool(connections) and not any(is_open)
 
 
 def call_at_outcome(session: Session, callback: OnOutcome, *, with_savepoint: bool = True) -> None:
-    """Call back with True after the commit, or with False if the session rolls back, is closed or is dropped first.
+    """Call back with False if the session's changes are rolled back, or if it is closed or dropped before its commit.
 
-    With `with_savepoint`, rolling back the current savepoint counts too.
+    Otherwise call back with True. With `with_savepoint`, rolling back the current savepoint counts too.
     """
-    part = (with_savepoint and session.get_nested_transaction()) or session.get_transaction()
-    _get_listeners(session).waiting.setdefault(id(part), []).append(callback)
+    if (part := (with_savepoint and session.get_nested_transaction()) or session.get_transaction()) is not None:
+        _list_callbacks(part).append(callback)
 
 
-def call_at_rollback(session: Session, callback: OnRollback) -> None:
-    """Call back for each savepoint of the current transaction that is rolled back."""
-    _get_listeners(session).on_rollback.append(callback)
+def _list_callbacks(part: SessionTransaction) -> list[OnOutcome]:
+    if (callbacks := vars(part).get("_lessor_callbacks")) is None:
+        callbacks = vars(part)["_lessor_callbacks"] = list[OnOutcome]()
+        Finalizer(part, lambda: _call_all(callbacks, is_kept=False))
+    return callbacks
+
+
+def _call_all(callbacks: list[OnOutcome], *, is_kept: bool) -> None:
+    while callbacks:
+        callbacks.pop(0)(is_kept)
+
+
+def _wrap_close() -> None:
+    close = SessionTransaction.close
+
+    @wraps(close)
+    def watched(self: SessionTransaction, /, *args: Any, **kwargs: Any) -> None:
+        if not (callbacks := vars(self).get("_lessor_callbacks")):
+            return close(self, *args, **kwargs)
+        is_kept, was_active = self._state.name == "COMMITTED", self.is_active
+        try:
+            return close(self, *args, **kwargs)
+        finally:
+            if is_kept and self.parent is not None:
+                _list_callbacks(self.parent).extend(callbacks)
+                callbacks.clear()
+            # Closing a session leaves its flushed changes to the owner of the connection that it is bound to.
+            bind = self.session.bind
+            is_left = was_active and self.parent is None and isinstance(bind, Connection) and bind.in_transaction()
+            _call_all(callbacks, is_kept=is_kept or is_left)
+
+    SessionTransaction.close = watched  # type: ignore[assignment, method-assign]
+
+
+_wrap_close()

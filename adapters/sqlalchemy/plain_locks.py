@@ -7,11 +7,9 @@ Keeping the lock until the commit instead would starve thread pools, and deadloc
 """
 
 import contextlib
-import sys
 import weakref
 from collections.abc import Callable
-from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR
-from types import FrameType
+from typing import Final
 
 from ...client.errors import LockMisused
 from ...client.frameworks import UncommittedWrite, ticks
@@ -19,11 +17,15 @@ from ...client.shared.lease import BaseLease
 from ...core.text import format_name
 from ...core.wire.resources import WRITE
 from .activity import Watch, identify_caller, list_watches
+from .dependencies import call_for_request, find_dependency_runner
 from .outcome import call_at_outcome
+
+_WATCHES_MAX: Final = 4
+"""A caller's further leases share a watch, so that a query costs no more under thousands of them."""
 
 
 class _LockWatch(Watch):
-    """Serves all the leases of one caller, so that a query costs the same under thousands of them."""
+    """Is open for as long as one of its leases is in use."""
 
     def __init__(self) -> None:
         self._leases: list[weakref.ref[BaseLease]] = []
@@ -47,11 +49,13 @@ class SessionGuard:
     """Watches the sessions under one grant, or under one block of a cached lock."""
 
     def __init__(self, lease: BaseLease) -> None:
-        innermost = next(iter(list_watches()), None)
-        is_own = isinstance(innermost, _LockWatch) and innermost.owner == identify_caller()
-        self._watch = innermost if is_own and isinstance(innermost, _LockWatch) else _LockWatch()
+        watches, runner = list_watches(), find_dependency_runner()
+        shared = watches[0] if len(watches) >= _WATCHES_MAX and watches[0].owner == identify_caller() else None
+        self._watch = shared if isinstance(shared, _LockWatch) else _LockWatch()
         self._watch.add(lease)
-        self._since_tick = next(ticks)
+        self._since_tick, self._is_in_dependency = next(ticks), runner is not None
+        if runner is not None:
+            call_for_request(runner, self._watch.extend_to)
 
     def guard_block(self, get_lease: Callable[[], BaseLease | None]) -> None:
         """Do nothing: unlike Django's `atomic`, a session may still commit inside the block."""
@@ -59,9 +63,8 @@ class SessionGuard:
     def find_uncommitted_write(self, lease: BaseLease) -> UncommittedWrite | None:
         found = [
             (session, table)
-            for session, changes in self._watch.list_uncommitted()
-            for table, read_tick in changes
-            if read_tick > self._since_tick
+            for session, activity in self._watch.list_activities()
+            for table in activity.list_unprotected(session, self._since_tick)
         ]
         if not found or WRITE not in [resource.mode for resource in lease.resources] or not lease.held:
             return None
@@ -79,32 +82,15 @@ class SessionGuard:
 
         error = LockMisused(
             f"the lock {format_name(lease.path)} has ended before the commit of a session that read and then changed "
-            f"the table {min(table for _, table in found)!r} under it, so an update could be lost; commit inside the "
-            "block, or replace that lock with lessor.adapters.sqlalchemy.lock_transaction; if the lock protects "
-            "something else than rows, such as an API, pass guards_rows=False"
+            f"the table {min(table for _, table in found)!r} under it, so an update could be lost; replace that lock "
+            "with lessor.adapters.sqlalchemy.lock_transaction, or commit inside the block, and refresh there any "
+            "object that was loaded before it; if the lock protects something other than rows, such as an API, "
+            "pass guards_rows=False"
         )
-        return UncommittedWrite(error, call_at_end, is_too_late_to_refuse=_is_in_dependency())
+        # An error after the response would roll back a request whose caller has been told that it succeeded.
+        is_late = self._is_in_dependency or find_dependency_runner() is not None
+        return UncommittedWrite(error, call_at_end, is_too_late_to_refuse=is_late)
 
 
 def _is_in_use(lease: BaseLease | None) -> bool:
     return lease is not None and lease._raw_record.is_in_use  # noqa: SLF001 - package-private
-
-
-def _is_in_dependency() -> bool:
-    """Return whether FastAPI is closing the generator that has the lock, which it does after its response.
-
-    An error would then roll back a request whose caller has been told that it succeeded. A wrong True only keeps a lock
-    for longer. FastAPI closes a plain `def` in one of anyio's threads.
-    """
-    frame: FrameType | None = sys._getframe(1)  # noqa: SLF001 - documented despite the underscore
-    has_generator = False
-    while frame is not None:
-        package = str(frame.f_globals.get("__name__")).partition(".")[0]
-        if package in ("fastapi", "anyio"):
-            return has_generator
-        if frame.f_code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR):
-            has_generator |= package != "lessor"
-        elif package not in ("lessor", "contextlib"):
-            return False
-        frame = frame.f_back
-    return False

@@ -46,6 +46,7 @@ from ..fences import Fences, make_guard
 from ..self_waits import OpenTransaction
 from ..transactions import TransactionLeases, exclusive_resources
 from .once import WorkTransaction
+from .outcome import autocommits
 from .pooler import detect_pooler, reserve_server
 from .tables import find_tables
 
@@ -398,7 +399,7 @@ def _refuse_stale_write(
 ) -> None:
     """Refuse a write on a connection that is older than the lock, if it may not see the previous holder's commit."""
     is_write = context and (context.isinsert or context.isupdate or context.isdelete)
-    if not is_write or _is_locked(connection) or _autocommits(connection):
+    if not is_write or _is_locked(connection) or autocommits(connection):
         return
     if connection.dialect.name == "sqlite":  # it rejects a write from an old snapshot by itself
         return
@@ -408,22 +409,6 @@ def _refuse_stale_write(
             f"lock, so at {level} this write could undo the previous holder's; call lock_transaction before the "
             "session's first query"
         )
-
-
-def _autocommits(connection: Connection) -> bool:
-    pooled: Any = connection.connection
-    driver = pooled.driver_connection
-    if connection.dialect.name == "sqlite":
-        is_enabled = driver.isolation_level is None or getattr(driver, "autocommit", None) is True
-        return is_enabled and not driver.in_transaction
-    if hasattr(driver, "get_autocommit"):  # MySQL's drivers
-        return bool(driver.get_autocommit())
-    return getattr(pooled.dbapi_connection, "autocommit", None) is True
-
-
-def commits_at_once(session: Session) -> bool:
-    """Return whether all the connections of a session are in autocommit mode."""
-    return all(map(_autocommits, connections_of(session)))
 
 
 class _Holder:
@@ -684,7 +669,7 @@ class _DbApiConnection:
         driver: Any = self._connection.connection.driver_connection
         if driver.in_transaction:
             return
-        if _autocommits(self._connection):
+        if autocommits(self._connection):
             raise NoTransaction('the connection is in autocommit mode; remove isolation_level="AUTOCOMMIT"')
         self._connection.exec_driver_sql("BEGIN IMMEDIATE")
 

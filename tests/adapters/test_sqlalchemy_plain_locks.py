@@ -4,15 +4,27 @@ import asyncio
 import gc
 import logging
 import uuid
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 
 import fastapi
 import pytest
 from fastapi.testclient import TestClient
-from sqlalchemy import ForeignKey, create_engine, select, text, update
+from sqlalchemy import ForeignKey, create_engine, event, select, text, update
+from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, joinedload, mapped_column, relationship
+from sqlalchemy.ext.compiler import compiles
+from sqlalchemy.orm import (
+    DeclarativeBase,
+    Mapped,
+    Session,
+    WriteOnlyMapped,
+    joinedload,
+    mapped_column,
+    relationship,
+    sessionmaker,
+)
+from sqlalchemy.sql.expression import FunctionElement
 
 import lessor
 from lessor.adapters.sqlalchemy import fence_table, lock_transaction
@@ -30,6 +42,7 @@ class Account(Base):
     __tablename__ = "account"
     id: Mapped[int] = mapped_column(primary_key=True)
     balance: Mapped[int] = mapped_column(default=0)
+    audits: WriteOnlyMapped["Audit"] = relationship(passive_deletes=True)
 
 
 class Card(Base):
@@ -41,6 +54,7 @@ class Card(Base):
 class Audit(Base):
     __tablename__ = "audit"
     id: Mapped[int] = mapped_column(primary_key=True)
+    account_id: Mapped[int | None] = mapped_column(ForeignKey("account.id"))
 
 
 class Page(Base):
@@ -49,6 +63,15 @@ class Page(Base):
     views: Mapped[int] = mapped_column(default=0)
     version: Mapped[int] = mapped_column()
     __mapper_args__ = {"version_id_col": version}  # noqa: RUF012
+
+
+class SqliteNow(FunctionElement):
+    inherit_cache = True
+
+
+@compiles(SqliteNow, "sqlite")
+def compile_now(*_, **__):
+    return "CURRENT_TIMESTAMP"
 
 
 fence_table(Base.metadata)
@@ -102,7 +125,31 @@ def deposit_after_many_queries(session):
     account.balance += 10
 
 
+def deposit_after_a_commit(session):
+    account = session.get_one(Account, 1)
+    balance = account.balance
+    session.commit()
+    account.balance = balance + 10
+
+
+def deposit_in_two_savepoints(session):
+    outer = session.begin_nested()
+    deposit_in_a_savepoint(session, "commit")
+    outer.rollback()
+
+
+def deposit_on_a_connection(session):
+    with session.bind.begin() as connection:
+        session.info["other"] = other = Session(connection)
+        deposit(other)
+        other.flush()
+
+
 REFUSED = {
+    "a value from before a commit": deposit_after_a_commit,
+    "a keyword": lambda session: setattr(session.scalar(statement=select(Account)), "balance", 1),
+    "one dialect": lambda session: setattr(session.scalar(select(Account, SqliteNow())), "balance", 1),
+    "objects": lambda session: session.get(Account, 2) or session.bulk_save_objects(Account(id=n) for n in (2, 3)),
     "pending": deposit,
     "flushed": lambda session: (deposit(session), session.flush()),
     "a statement": deposit_by_statement,
@@ -117,6 +164,13 @@ REFUSED = {
     "many queries": deposit_after_many_queries,
 }
 ALLOWED = {
+    "an audit row in a collection": lambda session: session.get_one(Account, 1).audits.add(Audit()),
+    "FOR UPDATE and a plain read": lambda session: (
+        session.get(Account, 1, with_for_update=True),
+        deposit_by_statement(session),
+    ),
+    "a savepoint inside one that is rolled back": deposit_in_two_savepoints,
+    "a connection that commits": deposit_on_a_connection,
     "a commit": lambda session: (deposit(session), session.commit()),
     "a rollback": lambda session: (deposit(session), session.flush(), session.rollback()),
     "an audit row": lambda session: (session.get(Account, 1), session.add(Audit()), session.flush()),
@@ -194,8 +248,10 @@ def test_a_lock_is_not_blamed_for_what_came_before_it(session):
         in_block(lessor.lock("inner"), lambda: session.add(Audit()))
         session.commit()
     session.autoflush = False
-    deposit(session)
-    in_block(lessor.lock("later"), lambda: session.scalar(select(Account.id)))
+    with lessor.lock("outer"):
+        deposit(session)
+        in_block(lessor.lock("later"), lambda: session.scalar(select(Account.id)))
+        session.commit()
     for shared in (lessor.lock(lessor.read("x")), lessor.semaphore("y", 2)):
         in_block(shared, lambda: deposit_by_statement(session))
 
@@ -266,6 +322,55 @@ def test_a_lock_in_a_dependency_lasts_until_the_commit_or_logs_an_error(engine, 
     assert [each.levelno for each in caplog.records if each.name == "lessor.client"] == [logging.ERROR] * is_late
 
 
+class OwnLock:
+    async def __aenter__(self):
+        self.lease = await lessor.aio.default_client().acquire("x")
+
+    async def __aexit__(self, *_):
+        await asyncio.shield(self.lease.release())
+
+
+def lock_in_a_thread():
+    with lessor.lock("x"):
+        yield
+
+
+async def lock_through_a_class():
+    async with OwnLock():
+        yield
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("dependency", [lock_in_a_thread, lock_through_a_class])
+def test_a_lock_in_a_dependency_covers_the_queries_of_the_route(engine, monkeypatch, dependency, is_async):
+    monkeypatch.setattr(late_release, "WAIT_MS", 1000 * PATIENCE_S)
+    app, held_at_commit = fastapi.FastAPI(), []
+
+    def get_session():
+        with Session(engine) as session, session.begin():
+            yield session
+            held_at_commit.append(lessor.lock("x").locked())
+
+    def view(session=fastapi.Depends(get_session), _=fastapi.Depends(dependency)):  # noqa: B008
+        deposit(session)
+
+    async def async_view(session=fastapi.Depends(get_session), _=fastapi.Depends(dependency)):  # noqa: B008
+        deposit(session)
+
+    app.post("/")(async_view if is_async else view)
+    with TestClient(app) as http:
+        assert http.post("/").status_code == 200
+        until(lambda: not lessor.lock("x").locked(), "the commit releases the lock")
+    assert held_at_commit == [True]
+
+
+def test_a_context_manager_in_a_route_is_no_dependency(session):
+    app = fastapi.FastAPI()
+    app.post("/")(lambda: in_block(contextmanager(lock_in_a_thread)(), lambda: deposit(session)))
+    with TestClient(app) as http, pytest.raises(lessor.LockMisused):
+        http.post("/")
+
+
 # --- once ------------------------------------------------------------------------------------------------------------
 
 ONCE = {
@@ -321,6 +426,38 @@ def test_work_repeats_if_its_changes_are_lost(engine, caplog, kind, end):
     assert ("no longer counts as done" in caplog.text) == (runs == 2)
 
 
+def swallow_a_conflict(session):
+    record(session)
+    session.flush()
+    session.add(Card(id=1))
+    with suppress(IntegrityError):
+        session.flush()
+
+
+@pytest.mark.parametrize("work", [deposit_after_a_commit, lambda session: session.bulk_save_objects([Audit()])])
+def test_work_repeats_however_it_has_made_its_changes(engine, work):
+    assert count_runs(ONCE["once"](), engine, work, ENDS["rollback"][1]) == 2
+
+
+def test_work_repeats_if_it_has_swallowed_the_error_that_lost_its_changes(session):
+    handle = ONCE["once"]()(swallow_a_conflict)
+    handle(session)
+    session.rollback()
+    assert handle(session) is not lessor.SKIPPED
+
+
+def test_work_that_is_committed_does_not_repeat_whatever_ends_its_session(engine):
+    handle = lessor.once(lambda name: name, keep="1h")(lambda name, session: record(session))
+    with engine.begin() as connection, Session(connection) as session:
+        handle("bound", session)
+        session.flush()
+    event.listen(make_session := sessionmaker(engine), "after_commit", lambda _: 1 / 0)
+    with pytest.raises(ZeroDivisionError), make_session() as session:  # noqa: PT012
+        handle("hook", session)
+        session.commit()
+    assert [handle(name, None) for name in ("bound", "hook")] == [lessor.SKIPPED] * 2
+
+
 @pytest.mark.parametrize("kind", ["once", "replay"])
 def test_work_that_has_outlived_its_lease_repeats_if_its_changes_are_lost(session, kind):
     runs = []
@@ -351,14 +488,16 @@ def test_work_that_is_no_rows_keeps_its_mark_and_may_run_in_a_transaction(engine
     assert count_runs(ONCE[kind](guards_rows=False), engine, record, ENDS["rollback"][1], Session.begin) == 1
 
 
-@pytest.mark.parametrize("has_written", [False, True])
+@pytest.mark.parametrize("has_written", [None, "before", "after"])
 def test_a_locked_session_may_stay_open_only_if_it_has_nothing_to_commit(session, has_written):
     @ONCE["once"]()
     def handle():
+        if has_written == "before":
+            session.execute(text("UPDATE account SET balance = 1"))
         lock_transaction(session, "order")
         lock_transaction(session, "customer")
         session.get(Account, 1)
-        if has_written:
+        if has_written == "after":
             session.execute(text("UPDATE account SET balance = 1"))
 
     if has_written:

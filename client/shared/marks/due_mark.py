@@ -24,7 +24,8 @@ _UNCONFIRMED: Final = (
 )
 _WITHDRAWN: Final = (
     "the work for %s no longer counts as done, because a session has lost its changes without a commit, so a retry "
-    "repeats it; commit inside the function, or if the work is something else than rows, pass guards_rows=False"
+    "repeats it; commit inside the function, or pass guards_rows=False if the work must not repeat even when its "
+    "rows are lost"
 )
 
 

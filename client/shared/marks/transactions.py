@@ -97,5 +97,5 @@ def _make_left_open_error() -> LockMisused:
         "a function under once or until_success has returned while a transaction that it locked is still open, so "
         "that transaction will not commit, and the work is not marked as done; begin and commit the transaction inside "
         "the function, and wait there for any thread that does so; a transaction of another thread or event loop keeps "
-        "its locks until you end it there; if the work is something else than rows, pass guards_rows=False"
+        "its locks until you end it there; if the work is something other than rows, pass guards_rows=False"
     )

@@ -143,7 +143,7 @@ class _WatchingFactory:
     def __call__(self) -> Any:
         session = self._create()
         if (check := _commit_check.get()) is not None:
-            with suppress(Exception):  # tests may create something else than a session
+            with suppress(Exception):  # tests may create something other than a session
                 sys.modules["sqlalchemy"].event.listen(session, "before_commit", check)
         return session
 
