@@ -40,6 +40,8 @@ def _age_marks(state: StateMachine, skipped_ms: int, upto: int) -> None:
     marks = state.marks
     aged = [mark for mark in marks.records() if mark.token <= upto]
     windows = {marks.window(mark.namespace, mark.path) for mark in aged if mark.units}
+    waiters = [claim for claim in state.claims.records() if claim.wants_permit]
+    awaited = {(claim.namespace, resource.path) for claim in waiters for resource in claim.resources}
     # `since_ms` may be unable to move far enough, so the permits of quotas cannot be left to settle by themselves.
     for mark in aged:
         is_old = state.clock_ms - mark.since_ms + skipped_ms >= limits.PERMIT_SETTLES_MS
@@ -47,6 +49,10 @@ def _age_marks(state: StateMachine, skipped_ms: int, upto: int) -> None:
             marks.settle(mark)
     for mark in filter(lambda each: marks.record(each.token), aged):
         marks.usage.unschedule(mark)
+        # Let the waiters of a period that is over pass. Their clients then ask again, for that of the new date.
+        margin_ms = find_margin_ms(mark.path) if (mark.namespace, mark.path) in awaited else 0
+        if mark.ends_at_ms - margin_ms - skipped_ms <= state.clock_ms:
+            mark.ends_at_ms -= margin_ms
         # The lease clock starts at 0, no message can carry a negative time, and a mark must begin before it ends.
         mark.since_ms, mark.ends_at_ms = max(0, mark.since_ms - skipped_ms), max(1, mark.ends_at_ms - skipped_ms)
         marks.usage.schedule(mark)

@@ -1,8 +1,10 @@
 """Describes marks alike for the CLI and the HTTP API. Times are in seconds."""
 
+from dataclasses import replace
 from operator import attrgetter
 from typing import Any
 
+from ...core.wire.quota_periods import find_margin_ms
 from ...core.wire.results import MarkInfo, MarkPage
 
 
@@ -27,10 +29,13 @@ def serialize_mark(mark: MarkInfo, clock_ms: int) -> dict[str, Any]:
 def serialize_name_marks(page: MarkPage, path: tuple[str, ...], clock_ms: int) -> dict[str, Any]:
     """Return a name's `mark` and the window of its `rate_limit`, which may be None, and the periods of its `quotas`."""
     mark, permit = find_whole_mark(page), next((row for row in page.marks if row.units and row.path == path), None)
+    periods = sorted([row for row in page.marks if row.path != path], key=attrgetter("ends_at_ms"))
+    if permit and (margin_ms := find_margin_ms(path)):  # the name is itself that of a period
+        periods, permit = [replace(permit, units=page.units, ends_at_ms=permit.ends_at_ms - margin_ms)], None
     quotas = [
         {"period": row.path[-1].partition("@")[2], "units": row.units, "resets_in": (row.ends_at_ms - clock_ms) / 1000}
-        for row in sorted(page.marks, key=attrgetter("ends_at_ms"))
-        if row.path != path and row.ends_at_ms > clock_ms
+        for row in periods
+        if row.ends_at_ms > clock_ms
     ]
     window = {
         "units": page.units,

@@ -19,6 +19,7 @@ from ..clock import now_ms, read_wall_ms
 from ..errors import AcquireTimeout, KeyRefused, Unavailable, make_limit_refusal
 from ..sansio.acquire import RESPONSE_GRACE_MS
 from ..shared.marks.calendars import Calendar
+from ..shared.marks.periods import LATE_MS_MAX
 from .lease_client import LeaseClient
 from .permit import Permit
 from .permit_requests import PermitRequest
@@ -29,20 +30,28 @@ DATE_CHECK_INTERVAL_MS: Final = 250
 RETRY_INTERVAL_MS: Final = 60_000
 """How often such a call asks the service, in case units were given back, or an operator has reset the quota."""
 
+QUEUE_SLACK_MS: Final = 1_000
+"""For how long after its expected turn a call stays in a queue. It then asks again, since its quota may have filled."""
+
 
 def take_by_calendar(
     client: LeaseClient, resources: tuple[Resource, ...], windows: Sequence[int | Calendar], wait_ms: int
 ) -> tuple[Permit, ...]:
-    deadline_ms, may_queue = FOREVER if wait_ms == FOREVER else now_ms() + wait_ms, False
+    """Only a sliding limit is worth a place in a queue, so a call first finds out which limit is full."""
+    deadline_ms, queue_ms = FOREVER if wait_ms == FOREVER else now_ms() + wait_ms, 0
     while True:
         attempt = _Attempt(client, resources, windows)
         try:
-            return attempt.send(deadline_ms if wait_ms else None, may_queue=may_queue)
+            if permits := attempt.send(deadline_ms if wait_ms else None, queue_ms):
+                return permits
+            queue_ms = 0
         except (AcquireTimeout, Unavailable) as error:
             if isinstance(error, AcquireTimeout) and error.limit_name is not None:
-                may_queue = attempt.handle_refusal(error, deadline_ms)
-            elif now_ms() >= deadline_ms or isinstance(error, KeyRefused) or not attempt.has_run_out():
+                queue_ms = attempt.handle_refusal(error, deadline_ms)
+            elif now_ms() >= deadline_ms or isinstance(error, KeyRefused):
                 raise
+            else:  # an outage, which a claim that does not wait may report early
+                client._connection.sleep(min(deadline_ms - now_ms(), DATE_CHECK_INTERVAL_MS) / 1000)
 
 
 class _Attempt:
@@ -62,35 +71,36 @@ class _Attempt:
             self._resources.append(replace(resource, path=path))
             self._windows_ms.append(left_ms + per_ms)
             self._limits.append((client.namespace, path, resource.limit, per_ms))
-        self._stale_at_ms = now_ms() + min(min(self._ends_ms.values()) - wall_ms, limits.WAIT_MS_MAX)
 
-    def has_run_out(self) -> bool:
-        return now_ms() >= self._stale_at_ms
-
-    def send(self, deadline_ms: int | None, *, may_queue: bool) -> tuple[Permit, ...]:
-        """Only a sliding limit is worth a place in the queue, so a call first finds out which limit is full."""
-        left_ms = 0 if deadline_ms is None else max(0, min(deadline_ms, self._stale_at_ms) - now_ms())
-        give_up_ms = None if deadline_ms is None or may_queue else now_ms() + max(left_ms, RESPONSE_GRACE_MS)
+    def send(self, deadline_ms: int | None, queue_ms: int) -> tuple[Permit, ...]:
+        """Return no permits if the call has waited in a queue while the date jumped past one of its periods."""
+        end_ms = min(self._ends_ms.values())
+        left_ms = max(0, min((deadline_ms or 0) - now_ms(), end_ms - read_wall_ms(), limits.WAIT_MS_MAX))
+        give_up_ms = None if deadline_ms is None or queue_ms else now_ms() + max(left_ms, RESPONSE_GRACE_MS)
         request = PermitRequest(self._client, (*self._resources,), (*self._windows_ms,), self._limits, give_up_ms)
         ends_ms = [self._ends_ms.get(each.path, 0) for each in self._resources]
-        permits = request.send(left_ms if may_queue else 0)
-        for permit, end_ms in zip(permits, ends_ms, strict=True):
-            permit._period_end_ms = end_ms
+        permits = request.send(min(left_ms, queue_ms))
+        if queue_ms and read_wall_ms() >= end_ms + LATE_MS_MAX:
+            request.withdraw()
+            return ()
+        for permit, each_ms in zip(permits, ends_ms, strict=True):
+            permit._period_end_ms = each_ms
         return permits
 
-    def handle_refusal(self, error: AcquireTimeout, deadline_ms: int) -> bool:
-        """Raise if the call cannot be served in time. Otherwise return whether it should queue, or has waited."""
+    def handle_refusal(self, error: AcquireTimeout, deadline_ms: int) -> int:
+        """Raise if the call cannot be served in time. Otherwise wait, or return for how long the call should queue."""
         assert error.limit_name is not None
         assert error.retry_after is not None
+        retry_after_ms = round(1000 * error.retry_after)
         if (end_ms := self._ends_ms.get(path := error.limit_name)) is not None:
             error.limit_name = path[:-1]
             # A period that has room is still closed behind a waiter, and in the pause after a restore.
-            if 1000 * error.retry_after >= end_ms - read_wall_ms():
+            if retry_after_ms >= end_ms - read_wall_ms():
                 self._wait_for_end(next(each for each in self._resources if each.path == path), deadline_ms)
-                return False
+                return 0
         if now_ms() >= deadline_ms:
             raise error
-        return True
+        return retry_after_ms + retry_after_ms // 10 + QUEUE_SLACK_MS
 
     def _wait_for_end(self, full: Resource, deadline_ms: int) -> None:
         connection, retry_ms = self._client._connection, now_ms() + RETRY_INTERVAL_MS

@@ -36,6 +36,7 @@ KEYS = {
 SHOW_KEYS = KEYS | {
     "mark",
     "rate_limit",
+    "quotas",
     "overlapping",
     "kept_back_by",
     "semaphore",

@@ -28,7 +28,7 @@ JOBS = {
     r"once\(.*'import-day'": {"keep": "30d", "timeout": TASK_S},
     r"rate_limit\((name|'geocoder'|'llm-)": {"per": "63s"},
     r"rate_limit\(.*'llm-user'": {"per": "1m"},
-    r"rate_limit\(\('(api|search)'": {"per": "1m", "timeout": 0},
+    r"rate_limit\(\('(api|search|pace)'": {"per": "1m", "timeout": 0},
     r"singleton\(.*every=": {},
     r"lock_any\(.*gpu": {},
 }

@@ -103,6 +103,7 @@ CASES = [
     Case("fastapi", "GET /users/ann/search", "def limit_searches", (200, 429, 503)),
     Case("fastapi", "POST /webhooks/evt_7", "async def webhook(event_id"),
     Case("fastapi", "POST /users/ann/payments", "class Payment(BaseModel)"),
+    Case("fastapi", "PUT /bob/messages/a", "# service.py\n"),
     Case("fastapi", "GET /quote", "def take_unit"),
     Case("fastapi", "GET /users/ann/export", "def lock_export", (409, 503)),
     Case("fastapi", "POST /credit", "# bank.py\n"),
@@ -142,6 +143,7 @@ class Site:
         write("configuration.py", "import lessor\n" + configuration.text)
         once_guide = without_demonstrations([example("print(handle(1), handle(1)"), example("def charge(key, amount)")])
         write("once_guide.py", WORK + replace_once(once_guide, "'handled'", "work()"))
+        write("service.py", WORK + replace_once(example("# service.py\n").text, "text.upper()", "work()"))
         guide = fastapi_guide()
         for result in ("{'results'", "{'price'", "f'{user},"):
             guide = replace_once(guide, result, f"work() or {result}")

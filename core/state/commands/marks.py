@@ -123,8 +123,11 @@ class MarkCommands:
             at_ms = estimate_ready_ms(header, window, passed_over, resource, duration_ms)
             if (first := self._claims.record(passed_over.head(window.waiting))) and first.windows_ms:
                 at_ms = max(at_ms, self._estimate_departure_ms(first))
-            estimates.append((not window.is_ready(header.last_claim + 1, resource, passed_over), at_ms))
-        _, ready_ms = slowest = max(estimates)
+            # The caller needs only the end of a quota's period, which comes well before that of its permits.
+            margin_ms = window.margin_ms if header.version >= versions.COUNTERS else 0
+            is_closed = not window.is_ready(header.last_claim + 1, resource, passed_over)
+            estimates.append((is_closed, at_ms - margin_ms, at_ms))
+        _, _, ready_ms = slowest = max(estimates)
         wait_ms = max(ready_ms, self._tombstones.all_blocked_until_ms) - header.clock_ms
         return Throttled(min(max(1, wait_ms), limits.MARK_MS_MAX), estimates.index(slowest))
 

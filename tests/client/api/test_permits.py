@@ -15,7 +15,7 @@ from lessor import AcquireTimeout, BadRequest, ClientClosed, LockMisused
 from lessor.client.sansio.cluster import History
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared.refusals import FLOOD_REFUSALS
-from lessor.client.sync import permit_requests
+from lessor.client.sync.permit_requests import PermitRequest
 
 from ...support.waiting import until
 from .test_conformance import api, call, outcome, scenario  # noqa: F401 - `api` is a fixture
@@ -73,7 +73,7 @@ def test_a_decorator_computes_each_name_and_cost(client):
         return user, prompt
 
     assert [ask("ann", "four"), ask(prompt="", user="bob")] == [("ann", "four"), ("bob", "")]
-    with pytest.raises(BadRequest, match="can never fit"):
+    with pytest.raises(AcquireTimeout, match="can never fit"):
         ask("ann", "x" * 11)
     with hourly(client, "tokens", 10) & hourly(client, ("requests", "ann"), 9) as permits:
         assert [permit.remaining for permit in permits] == [4, 7]
@@ -99,12 +99,12 @@ async def test_a_combination_can_be_pickled(api):
 
 def test_a_call_does_not_start_if_one_permit_had_ended_when_it_learned_of_them(client, monkeypatch):
     def lose_first_permit(*arguments):
-        monkeypatch.setattr(permit_requests, "_check_result", check_result)
+        monkeypatch.setattr(PermitRequest, "_check_result", check_result)
         status = check_result(*arguments)
         return replace(status, permits=status.permits[1:])
 
-    check_result = permit_requests._check_result
-    monkeypatch.setattr(permit_requests, "_check_result", lose_first_permit)
+    check_result = PermitRequest._check_result
+    monkeypatch.setattr(PermitRequest, "_check_result", lose_first_permit)
     with hourly(client, "a", 1, timeout=60) & hourly(client, "b", 3, cost=2, timeout=60) as permits:
         assert [permit.remaining for permit in permits] == [0, 1]
 
@@ -160,13 +160,13 @@ def test_a_refusal_by_the_client_lets_other_tasks_run(node, client):
 @pytest.mark.parametrize("timeout", [0, None])
 def test_a_permit_whose_details_were_withheld_is_not_used(client, monkeypatch, timeout):
     """A poll omits them once the key has lost its right."""
-    check, withheld = permit_requests._check_result, iter([True])
+    check, withheld = PermitRequest._check_result, iter([True])
 
     def withhold_once(*arguments):
         status = check(*arguments)
         return replace(status, permits=()) if next(withheld, False) else status
 
-    monkeypatch.setattr(permit_requests, "_check_result", withhold_once)
+    monkeypatch.setattr(PermitRequest, "_check_result", withhold_once)
     with (
         pytest.raises(lessor.Unavailable) if timeout == 0 else nullcontext(),
         hourly(client, "a", 5, timeout=timeout) as permit,

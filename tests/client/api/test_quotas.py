@@ -3,6 +3,7 @@
 import datetime as dt
 import pickle
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from itertools import chain, repeat
 from zoneinfo import ZoneInfo
 
@@ -16,6 +17,7 @@ from lessor.core import limits
 from lessor.testing import Cluster
 
 from ...support.keyed import keyed
+from ...support.waiting import until
 from ..recipes.test_job_record_faults import connect_restricted
 from .test_conformance import api, call, scenario  # noqa: F401 - `api` is a fixture
 from .test_mark_calls import sent  # noqa: F401 - a fixture
@@ -169,7 +171,7 @@ def test_a_decorator_computes_the_limit_of_each_call(client, set_date):
 async def test_a_call_that_waits_counts_in_the_period_in_which_it_starts(api, set_date, sent, monkeypatch):
     quota = api.client.rate_limit("nightly", 1, every="1d")
     await take(api, quota)
-    dates = chain([to_ms("2030-01-31T12:00Z")] * 3, repeat(to_ms("2030-02-01T00:00Z")))
+    dates = chain([to_ms("2030-01-31T12:00Z")] * 4, repeat(to_ms("2030-02-01T00:00Z")))
     for package in ("aio", "sync"):
         monkeypatch.setattr(f"lessor.client.{package}.quotas.read_wall_ms", lambda: next(dates))
     await take(api, quota)
@@ -177,16 +179,19 @@ async def test_a_call_that_waits_counts_in_the_period_in_which_it_starts(api, se
 
 
 @pytest.mark.slow
-def test_a_quota_outwaits_an_outage_for_longer_than_a_request_may_take(set_date):
+@pytest.mark.parametrize("request_timeout", [0.2, 120])
+def test_a_quota_outwaits_an_outage_whatever_a_request_may_take(set_date, request_timeout):
     def spend(timeout):
         with client.rate_limit("calls", 100, every="month", timeout=timeout) as permit:
             return permit.remaining
 
     with Cluster(1) as cluster, ThreadPoolExecutor() as threads:
-        client = cluster.client(request_timeout=0.2)
+        client = cluster.client(request_timeout=request_timeout)
         assert spend(60) == 99
         cluster.kill(1)
-        waiter = threads.submit(spend, None)
+        with pytest.raises(lessor.Unavailable):
+            spend(0.5)
+        waiter = threads.submit(spend, 100)
         with pytest.raises(lessor.Unavailable):
             spend(0.5)
         cluster.restart(1)
@@ -220,3 +225,42 @@ def test_a_skip_settles_permits_and_reopens_only_the_periods_that_are_over():
         assert [each.used for each in (daily & monthly).usage()] == [0, 2]
         cluster.advance("31d")
         assert (monthly.usage().used, client.about("calls").units) == (0, 0)
+
+
+@scenario
+async def test_a_refusal_names_the_limit_that_reopens_last(api, set_date):
+    both = api.client.rate_limit("quota", 1, every="1d", timeout=0) & api.client.rate_limit("pace", 1, per="13h")
+    await take(api, both)
+    assert (await refusal(api, both)).limit_name == ("pace",)
+
+
+def test_a_call_that_is_queued_while_its_quota_fills_is_refused_after_its_turn(client, set_date):
+    quota, pace = client.rate_limit("quota", 2, every="1d", timeout="1h"), client.rate_limit("pace", 1, per=0.2)
+
+    def spend(_):
+        with suppress(AcquireTimeout), quota & pace:
+            return True
+        return False
+
+    with ThreadPoolExecutor(4) as threads:
+        assert sum(threads.map(spend, range(4))) == 2
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_call_that_is_queued_during_a_skip_counts_in_the_new_period(is_full):
+    def spend(limit):
+        with limit:
+            pass
+
+    with Cluster(1) as cluster, ThreadPoolExecutor() as threads:
+        client = cluster.client()
+        quota, pace = client.rate_limit("quota", 2, every="1d"), client.rate_limit("pace", 1, per="1h")
+        cluster.advance(quota.usage().reset_after + 1)
+        spend(quota & pace)
+        waiter = threads.submit(spend, quota & pace)
+        until(client.waiting, "the call to queue")
+        if is_full:
+            spend(quota)
+        cluster.advance("1d")
+        waiter.result()
+        assert [each.used for each in (quota & pace).usage()] == [1, 1]

@@ -3,6 +3,7 @@
 import bank
 import bank_api
 import bank_payments
+import service
 import shop
 from database import blocking_engine, engine
 from fastapi_guide import api
@@ -11,6 +12,7 @@ from sqlalchemy import event
 from sqlalchemy.orm import Session
 
 api.include_router(bank_api.app.router)
+api.include_router(service.api.router)
 event.listen(Account, "after_update", shop.work)
 
 

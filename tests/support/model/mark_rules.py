@@ -247,14 +247,18 @@ def check_windows(step: Step) -> Iterator[str]:
     if not find_first(before, blamed.name) and blamed.fits(before.marks, elapsed_ms):
         yield f"a claim was refused for {blamed}, in which it fits"
     retry_ms = before.clock_ms + step.result.retry_after_ms
-    firsts = [before.claims[number] for name in list_names(operation) if (number := find_first(before, name))]
+    # A period reopens for its callers before its permits end.
+    asked = [limit for limit in list_limits(operation) if not is_period(limit.name) or limit == blamed]
+    firsts = [before.claims[number] for limit in asked if (number := find_first(before, limit.name))]
     for first in firsts:
         stays = first.windows_ms and not 0 < first.ends_at_ms <= retry_ms
         if stays and not list_places(first)[-1].fits(before.marks, retry_ms):
             yield f"at {retry_ms} ms, the time for a retry, claim {first.claim} will still be waiting for room"
     if not firsts:
         is_exact = step.result.retry_after_ms > 1 and len(before.marks) <= limits.PERMITS_SCANNED_MAX
-        if not _fits(before.marks, operation, retry_ms) or (is_exact and blamed.fits(before.marks, retry_ms - 1)):
+        if not all(limit.fits(before.marks, retry_ms) for limit in asked) or (
+            is_exact and blamed.fits(before.marks, retry_ms - 1)
+        ):
             yield f"{retry_ms} ms is not the first time at which {operation.resources} fits"
 
 
