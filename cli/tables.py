@@ -3,6 +3,7 @@
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
+from operator import sub
 from typing import Any, Final, NamedTuple
 lazy import unicodedata
 
@@ -75,8 +76,12 @@ def format_batches(
 
 
 def _build_columns(header: Sequence[str], rows: Iterable[Sequence[Any]], numeric: set[str]) -> list[_Column]:
-    lines = [header, *([str(cell) for cell in row] for row in rows)]
-    return [_Column(cells, max(map(display_width, cells)), cells[0] in numeric) for cells in zip(*lines, strict=True)]
+    columns = [tuple(map(str, cells)) for cells in zip(header, *rows, strict=True)]
+    return [_Column(cells, max(_list_widths(cells)), cells[0] in numeric) for cells in columns]
+
+
+def _list_widths(cells: tuple[str, ...]) -> Iterator[int]:
+    return map(len if "".join(cells).isascii() else display_width, cells)
 
 
 def display_width(text: str) -> int:
@@ -149,10 +154,11 @@ def _count_fitting(chars: Iterable[str], width: int) -> int:
 
 
 def _render(columns: Sequence[_Column], indent: str) -> str:
-    padded = [[_pad(cell, column) for cell in column.cells] for column in columns]
-    return "\n".join((indent + GAP.join(cells)).rstrip() for cells in zip(*padded, strict=True))
+    return "\n".join([(indent + GAP.join(cells)).rstrip() for cells in zip(*map(_pad, columns), strict=True)])
 
 
-def _pad(cell: str, column: _Column) -> str:
-    padding = " " * (column.width - display_width(cell))
-    return padding + cell if column.right_aligned else cell + padding
+def _pad(column: _Column) -> Iterator[str]:
+    """A long listing has a million cells, so no Python code runs for each of them."""
+    extra_lengths = map(sub, map(len, column.cells), _list_widths(column.cells), strict=True)
+    lengths = map(column.width.__add__, extra_lengths)
+    return map(str.rjust if column.right_aligned else str.ljust, column.cells, lengths, strict=True)
