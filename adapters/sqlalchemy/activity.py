@@ -67,10 +67,13 @@ class Activity:
     def note_own(self, objects: Iterable[object]) -> None:
         self._earlier -= IdentitySet(objects)
 
+    def forget_earlier(self) -> None:
+        self._earlier = IdentitySet()
+
     def note_flush(self, session: Session) -> None:
-        tables, self._earlier = self._list_pending_tables(session), IdentitySet()
-        if tables:
+        if tables := self._list_pending_tables(session):
             self.note_write(session, tables)
+        self.forget_earlier()
 
     def has_uncommitted(self, session: Session) -> bool:
         """Changes count even if a flush has failed, and has already rolled them back."""
@@ -184,6 +187,8 @@ def list_watches() -> list[Watch]:
         if watch.is_open():
             watches.append(watch)
         watch = watch.outer
+    if not watches:  # later queries then take the shortest path
+        _watch.set(None)
     return watches
 
 
@@ -251,12 +256,31 @@ def _note_objects(activity: Activity, session: Session, objects: list[object]) -
         _note_mappings(activity, session, kind)
 
 
+def _wrap_commit() -> None:
+    commit = Session.commit
+
+    @wraps(commit)
+    def watched(self: Session) -> None:
+        """What a commit flushes needs no note."""
+        if _watch.get() is None:
+            return commit(self)
+        for activity in _list_activities(self):
+            activity.forget_earlier()
+        token = _watch.set(None)
+        try:
+            return commit(self)
+        finally:
+            _watch.reset(token)
+
+    Session.commit = watched  # type: ignore[method-assign]
+
+
 def _wrap_flush() -> None:
     flush = Session.flush
 
     @wraps(flush)
     def watched(self: Session, /, *args: Any, **kwargs: Any) -> None:
-        if _watch.get() is not None and (self.identity_map.check_modified() or self.new or self.deleted):
+        if _watch.get() is not None and not self._is_clean():
             for activity in _list_activities(self):
                 activity.note_flush(self)  # first, since a flush that fails loses these changes
         return flush(self, *args, **kwargs)
@@ -273,3 +297,4 @@ for _name in ("add", "delete", "merge"):
 _wrap("add_all", "instances", lambda activity, _, instances: activity.note_own(instances))
 _wrap("bulk_save_objects", "objects", _note_objects)
 _wrap_flush()
+_wrap_commit()

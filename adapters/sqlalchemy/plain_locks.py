@@ -6,7 +6,6 @@ depends on nothing that the lock protects, so it is left alone. So is a read tha
 Keeping the lock until the commit instead would starve thread pools, and deadlock with row locks.
 """
 
-import contextlib
 import weakref
 from collections.abc import Callable
 from typing import Final
@@ -39,10 +38,12 @@ class _LockWatch(Watch):
         self._leases.append(weakref.ref(lease))
 
     def is_open(self) -> bool:
-        with contextlib.suppress(IndexError):  # another thread may ask too
+        try:
             while not _is_in_use(self._leases[-1]()):
                 self._leases.pop()
-        return bool(self._leases)
+        except IndexError:  # no check could come first, because another thread may ask too
+            return False
+        return True
 
 
 class SessionGuard:
