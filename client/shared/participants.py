@@ -1,4 +1,4 @@
-"""Finds the leader, the members or the arrivals among the claims on a recipe's name, and says when to read again."""
+"""Finds the leader or the members among the claims on a recipe's name, and says when to read again."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -62,10 +62,5 @@ def may_change_holders(event: WatchEvent) -> bool:
 
 
 def may_open_gate(event: WatchEvent | None) -> bool:
-    """Return whether a barrier's gate may have opened and must be read again."""
+    """Return whether a gate may have opened and must be read again."""
     return event is not None and (not isinstance(event, Event) or event.kind in DELETED)
-
-
-def count_arrivals(views: Iterable[LeaseView], name: Name, round_id: bytes) -> int:
-    """Count the participants that have arrived in this round of a barrier."""
-    return sum(member.data == round_id for member in list_members(views, name))

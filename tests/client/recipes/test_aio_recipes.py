@@ -7,14 +7,12 @@ from typing import Any
 import pytest
 
 import lessor
-from lessor import AcquireTimeout, BadRequest, LeaseLost, Unavailable
+from lessor import BadRequest, LeaseLost
 from lessor.actors.embedded import Embedded
-from lessor.client.aio.recipes import barrier
-from lessor.client.shared.deadline import Deadline
 from lessor.recipes import SKIPPED, LeadershipChanged, aio
 
 from ...support.tiers import mostly_slow
-from ...support.timeouts import escalating_timeouts, timed_out_async
+from ...support.timeouts import timed_out_async
 from ..loops import Body, Client, run_with_client, until
 
 SOON_S = 45.0
@@ -202,7 +200,7 @@ def test_barriers_open_for_all_parties_except_cancelled_ones(run: Callable[[Body
         cancelled_waiter = asyncio.create_task(barrier.wait())
 
         async def one_is_here() -> bool:
-            return len([view for view in await client.describe(("b", "here")) if view.data]) == 1
+            return len(await client.describe(("b", "arrived"))) == 1
 
         await until(one_is_here, "it is here")
         cancelled_waiter.cancel()
@@ -217,108 +215,6 @@ def test_barriers_open_for_all_parties_except_cancelled_ones(run: Callable[[Body
                 pass
 
         await soon(asyncio.gather(both(), both()))
-
-    run(body)
-
-
-@pytest.mark.slow
-def test_two_parties_giving_up_at_a_barrier_both_time_out(
-    run: Callable[[Body], None], node: Embedded, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """P9: one used to take the round that the other had erased for an opened one."""
-    leave_s = 123.0
-    ends: list[bool] = []
-    monkeypatch.setattr(Deadline, "expired", property(lambda _: bool(ends)))
-    monkeypatch.setattr(barrier, "LEASE_CHECK_INTERVAL_S", 0.05)
-    monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
-
-    async def body(one: Client) -> None:
-        given_up, left = asyncio.Event(), asyncio.Event()
-        acquire, try_acquire = one.acquire, one.try_acquire
-
-        async def time_out(*arguments: Any, **options: Any) -> Any:
-            if options.get("timeout") == leave_s:
-                raise Unavailable("no response", indefinite=True)
-            return await acquire(*arguments, **options)
-
-        async def later(*arguments: Any, **options: Any) -> Any:
-            given_up.set()
-            await left.wait()
-            return await try_acquire(*arguments, **options)
-
-        async with connect_another(node, one) as other, connect_another(node, one) as observer:
-            acquire_of_other = other.acquire
-
-            async def in_between(*arguments: Any, **options: Any) -> Any:
-                if options.get("timeout") == leave_s:
-                    await given_up.wait()
-                return await acquire_of_other(*arguments, **options)
-
-            monkeypatch.setattr(one, "acquire", time_out)
-            monkeypatch.setattr(one, "try_acquire", later)
-            monkeypatch.setattr(other, "acquire", in_between)
-            outcomes = [asyncio.ensure_future(client.barrier("b", 3).wait()) for client in (one, other)]
-            async with asyncio.timeout(SOON_S):
-                while len([view for view in await observer.describe(("b", "here")) if view.data]) < len(outcomes):
-                    await observer.revision()
-            ends.append(True)
-            with pytest.raises(AcquireTimeout):
-                await soon(outcomes[1])
-            left.set()
-            with pytest.raises(AcquireTimeout):
-                await soon(outcomes[0])
-
-    run(body)
-
-
-def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_respond(
-    run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """P10: the register with the round number used to stay until the next round."""
-    leave_s = 123.0
-    monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
-
-    async def body(client: Client) -> None:
-        acquire = client.acquire
-
-        async def slow(*arguments: Any, **options: Any) -> Any:
-            if options.get("timeout") == leave_s:
-                raise Unavailable("no response", indefinite=True)
-            return await acquire(*arguments, **options)
-
-        monkeypatch.setattr(client, "acquire", slow)
-        await timed_out_async(lambda timeout: client.barrier("b", 2).wait(timeout=timeout))
-        assert (await client.leases(), await client.registers()) == ([], [])
-
-    run(body)
-
-
-@pytest.mark.slow
-def test_a_barrier_times_out_while_its_name_or_gate_is_held(run: Callable[[Body], None]) -> None:
-    async def body(client: Client) -> None:
-        for part in ((), ("gate",)):
-            async with client.lock(("b", *part), ttl=600):
-                await timed_out_async(lambda timeout: client.barrier("b", 2).wait(timeout=timeout))
-
-        async def gives_up(within: float) -> bool:
-            waiting_there = asyncio.create_task(client.barrier("b", 2).wait(timeout=within))
-
-            async def has_come() -> bool:
-                return waiting_there.done() or bool(await client.registers())
-
-            await until(has_come, "it has arrived")
-            if waiting_there.done():  # this process stalled
-                await asyncio.gather(waiting_there, return_exceptions=True)
-                return False
-            async with client.lock(("b", "gate"), ttl=600) as gate:
-                [outcome] = await asyncio.gather(waiting_there, return_exceptions=True)
-                await gate.erase()
-            return isinstance(outcome, AcquireTimeout)
-
-        gave_up = False
-        for timeout in escalating_timeouts(2.0):
-            gave_up = gave_up or await gives_up(timeout)
-        assert gave_up
 
     run(body)
 

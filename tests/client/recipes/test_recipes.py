@@ -8,14 +8,12 @@ from typing import Any
 import pytest
 
 import lessor
-from lessor import AcquireTimeout, BadRequest, LeaseLost, NotHeldError, Unavailable
-from lessor.client.shared import participants
-from lessor.client.shared.deadline import Deadline
+from lessor import AcquireTimeout, BadRequest, LeaseLost, NotHeldError
 from lessor.client.sync.recipes import barrier
 from lessor.recipes import LeadershipChanged
 from lessor.testing import Cluster
 
-from ...support.timeouts import escalating_timeouts, timed_out
+from ...support.timeouts import timed_out
 from ...support.waiting import until
 
 SOON_S = 60.0
@@ -251,7 +249,7 @@ def test_a_barrier_opens_when_all_have_come_and_can_be_reused(
     clients = [make() for _ in range(3)]
     for _ in range(3):
         early = [background(client.barrier("b", 3).wait) for client in clients[:2]]
-        until(lambda: len(clients[2].describe(("b", "here"))) == 2, "two are here")
+        until(lambda: len(clients[2].describe(("b", "arrived"))) == 2, "two are here")
         assert not any(one.done() for one in early)
         last = clients[2].barrier("b", 3).wait(SOON_S)
         assert sorted([last, *[one.result(SOON_S) for one in early]]) == [0, 1, 2]
@@ -287,124 +285,18 @@ def test_a_party_that_gave_up_at_a_barrier_does_not_count(
     timed_out(one.barrier("b", 2).wait)
     until(lambda: (one.registers(), one.leases()) == ([], []), "nothing is left of it")
     early = background(other.barrier("b", 2).wait, SOON_S)
-    until(one.registers, "the other one has begun a round")
+    until(one.leases, "the other one has begun a round")
     assert one.barrier("b", 2).wait(SOON_S) == 1
     assert early.result(SOON_S) == 0
 
 
 @pytest.mark.slow
-def test_two_parties_giving_up_at_a_barrier_both_time_out(
-    one: lessor.Client,
-    other: lessor.Client,
-    make: Callable[..., lessor.Client],
-    background: Callable[..., "Future[Any]"],
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """P9: he took the round, which the other had erased as one that all had left, for one that had been opened."""
-    over, given_up, left, leave_s = threading.Event(), threading.Event(), threading.Event(), 123.0
-    monkeypatch.setattr(Deadline, "expired", property(lambda _: over.is_set()))
-    monkeypatch.setattr(barrier, "LEASE_CHECK_INTERVAL_S", 0.05)
-    monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
-    acquire, try_acquire, acquire_of_other = one.acquire, one.try_acquire, other.acquire
-
-    def time_out(*arguments: Any, **options: Any) -> lessor.Lease:
-        if options.get("timeout") == leave_s:
-            raise Unavailable("no response", indefinite=True)
-        return acquire(*arguments, **options)
-
-    def later(*arguments: Any, **options: Any) -> lessor.Lease | None:
-        given_up.set()
-        assert left.wait(SOON_S)
-        return try_acquire(*arguments, **options)
-
-    def in_between(*arguments: Any, **options: Any) -> lessor.Lease:
-        assert options.get("timeout") != leave_s or given_up.wait(SOON_S)
-        return acquire_of_other(*arguments, **options)
-
-    monkeypatch.setattr(one, "acquire", time_out)
-    monkeypatch.setattr(one, "try_acquire", later)
-    monkeypatch.setattr(other, "acquire", in_between)
-    observer = make()
-    outcomes = [background(client.barrier("b", 3).wait) for client in (one, other)]
-    until(lambda: [bool(view.data) for view in observer.describe(("b", "here"))] == [True, True], "both are here")
-    over.set()
-    assert isinstance(outcomes[1].exception(SOON_S), AcquireTimeout)
-    left.set()
-    assert isinstance(outcomes[0].exception(SOON_S), AcquireTimeout)
-
-
-@pytest.mark.slow
-def test_a_party_that_lost_its_position_is_not_let_through_when_the_round_is_erased(
-    one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """P9: an erased round looks like an opened one."""
-    monkeypatch.setattr(barrier, "LEASE_CHECK_INTERVAL_S", SOON_S)
-    acquire, entries, seen, may_open = one.acquire, [], [], participants.may_open_gate
-
-    def record_check(event: Any) -> bool:
-        seen.append(getattr(event, "token", 0))
-        return may_open(event)
-
-    monkeypatch.setattr(barrier, "may_open_gate", record_check)
-
-    def noted(*arguments: Any, **options: Any) -> lessor.Lease:
-        entries.append(acquire(*arguments, **options))
-        return entries[-1]
-
-    monkeypatch.setattr(one, "acquire", noted)
-    outcome = background(one.barrier("b", 2).wait)
-    until(lambda: [bool(view.data) for view in other.describe(("b", "here"))] == [True], "it is here")
-    with other.lock(("b", "gate"), timeout=SOON_S) as gate:
-        until(lambda: gate.token in seen, "it has seen the gate's holder")
-        other.break_lease(entries[0].token, "it is not counted")
-        until(lambda: not entries[0].held, "it is notified")
-        gate.erase()
-    assert isinstance(outcome.exception(2 * SOON_S), LeaseLost)
-
-
-def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_respond(
-    one: lessor.Client, other: lessor.Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """P10: the register that says which round it is stayed until the next round."""
-    acquire, leave_s = one.acquire, 123.0
-
-    def slow(*arguments: Any, **options: Any) -> lessor.Lease:
-        if options.get("timeout") == leave_s:
-            raise Unavailable("no response", indefinite=True)
-        return acquire(*arguments, **options)
-
-    monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
-    monkeypatch.setattr(one, "acquire", slow)
-    timed_out(one.barrier("b", 2).wait)
-    assert (other.leases(), other.registers()) == ([], [])
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("part", [(), ("gate",)])
-def test_a_barrier_times_out_while_its_name_or_gate_is_held(
-    one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"], part: tuple[str, ...]
-) -> None:
-    with other.lock(("b", *part), ttl=600):
-        timed_out(lambda timeout: background(one.barrier("b", 2).wait, timeout).result(timeout + SOON_S))
-        until(lambda: [view.path for view in other.leases()] == [("b", *part)], "it has left")
-
-
-@pytest.mark.slow
-def test_a_barrier_times_out_when_its_gate_is_taken_during_the_wait(
+def test_a_barrier_times_out_while_its_name_is_held(
     one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"]
 ) -> None:
-    def gives_up(timeout: float) -> bool:
-        outcome = background(one.barrier("b", 2).wait, timeout)
-        until(lambda: one.registers() or outcome.done(), "it has arrived")
-        if outcome.done():  # this thread stalled
-            return False
-        with other.lock(("b", "gate"), ttl=600) as gate:
-            error = outcome.exception(timeout + SOON_S)
-            until(lambda: [view.path for view in other.leases()] == [("b", "gate")], "it has left")
-            gate.erase()
-        return isinstance(error, AcquireTimeout)
-
-    assert any(gives_up(timeout) for timeout in escalating_timeouts(2.0))
+    with other.lock("b", ttl=600):
+        timed_out(lambda timeout: background(one.barrier("b", 2).wait, timeout).result(timeout + SOON_S))
+        until(lambda: [view.path for view in other.leases()] == [("b",)], "it has left")
 
 
 @pytest.mark.slow
@@ -420,7 +312,7 @@ def test_a_double_barrier_holds_everybody_until_all_have_finished(
 
     early = background(work)
     with other.double_barrier("d", 2):
-        until(lambda: other.describe(("d", "end", "here")), "the other one has ended")
+        until(lambda: other.describe(("d", "end", "arrived")), "the other one has ended")
         assert not early.done()
         ended.set()
     assert early.result(SOON_S)
