@@ -1,7 +1,9 @@
 """Finds the claims that overlap a path, at a cost that depends only on how many there are."""
 
+from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from ...wire.commands import ListOverlapping
 from ...wire.results import ClaimNumbers
@@ -9,14 +11,27 @@ from ..containers.work import COPIES_PER_UNIT, Meter, Sliced
 from ..records import ClaimRecord
 from ..tables.claims import Claims
 
+_BULK_MAX: Final = 20_000
+"""How many claims are counted without a pause, which takes about a millisecond (P10)."""
+
 
 def list_overlapping(
-    claims: Claims, query: ListOverlapping, find: Callable[[int], ClaimRecord | None], meter: Meter
+    claims: Claims, query: ListOverlapping, find: Callable[[int], ClaimRecord | None], meter: Meter, *, sees_path: bool
 ) -> Sliced[ClaimNumbers]:
     """Return the oldest holders and waiters among the claims that `find` returns, and count them all."""
     holders, waiters = _Oldest(query.limit), _Oldest(query.limit)
     seen: defaultdict[int, dict[int, None]] = defaultdict(dict)
     queues = claims.queues.get(query.namespace)
+    isolated = queues.find_isolated(query.path) if queues is not None and sees_path else None
+    if isolated is not None and (size := sum(map(len, isolated))) <= _BULK_MAX:
+        # Every member of a crowd may ask. These claims are distinct and visible, so built-in functions can count them.
+        held, waiting, observers = [sorted(dict.keys(queue)) for queue in isolated]
+        # A lock delay also holds the path, but is no claim.
+        holders.add(list(filter(claims.by_number.__contains__, held[bisect_right(held, query.after) :])))
+        for numbers in (waiting, observers):
+            waiters.add(numbers[bisect_right(numbers, query.after) :])
+        meter.work += 3 * size // COPIES_PER_UNIT
+        queues = None
     for numbers, visited in () if queues is None else queues.copy_overlapping(query.path):
         meter.work += visited + len(numbers) // COPIES_PER_UNIT
         yield

@@ -394,6 +394,15 @@ class Queues:
         if self._pools is not None:
             yield from heapq.merge(*self._pools.queues_overlapping(path))
 
+    def find_isolated(self, path: tuple[str, ...]) -> tuple[dict[int, Any], ...] | None:
+        """Return the holders, waiters and observers of this exact path, unless other claims may overlap it."""
+        node = self._find(path)
+        if node is None or node.children or any(above.held or above.waiting for above in self._ancestors(path)):
+            return None
+        if self._pools is not None and any(self._pools.queues_overlapping(path)):
+            return None
+        return node.held, node.waiting, node.observers
+
     def copy_overlapping(self, path: tuple[str, ...]) -> Iterator[tuple[list[int], int]]:
         """Yield the claims of `overlapping` in batches, in no order, each with the number of paths visited for it.
 

@@ -15,6 +15,7 @@ from lessor.core.state.tables import queues
 from lessor.core.wire import versions
 from lessor.core.wire.commands import FOREVER, Claim, ClaimAny, Describe, ListOverlapping, ReadClaims, Release
 from lessor.core.wire.resources import Mode, Resource
+from lessor.core.wire.results import ClaimNumbers
 
 from ....support.model.history_generator import HistoryGenerator
 from ....support.model.lease_model_marks import MarkHistoryGenerator
@@ -62,6 +63,8 @@ def test_small_pages_add_up_to_one_large_description(cls: Any, seed: int, monkey
                     patch.setattr(queues, "_PATHS_PER_BATCH", 1)
                     views, sent = run(operations.list_claims_on, query, path)
                     excerpt, _ = run(operations.excerpt_path, query, path)
+                found = query(ListOverlapping("n", path, 0, 1_000))  # in bulk, if the path is isolated
+                assert (found.held, found.waiting) == (excerpt.held, excerpt.waiting)
                 assert sorted(view.claim for view in views) == sorted(info.claim for info in expected)
                 held = len([info for info in expected if info.token])
                 assert (excerpt.held, excerpt.waiting) == (held, len(expected) - held)
@@ -118,6 +121,15 @@ def test_unrelated_claims_add_no_work(monkeypatch: pytest.MonkeyPatch) -> None:
     for number in range(100):
         service.acquire("other", f"x/{number % 70}")
     assert measure() == alone
+
+
+def test_a_crowd_on_one_path_is_counted_in_bulk() -> None:
+    service = Service()
+    holders = [service.acquire("member", reader("x")).claim for _ in range(200)]
+    waiters = [service.acquire("candidate", "x").claim for _ in range(200)]
+    *_, (_, found) = slices = list(service.state.queries.run(ListOverlapping("n", ("x",), holders[49], 1)))
+    assert found == ClaimNumbers((holders[50],), (waiters[0],), 150, 200, holders[50])
+    assert sum(work for work, _ in slices) < 100
 
 
 def test_a_scan_yields_often_and_misses_no_claim_that_lasts(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
