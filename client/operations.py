@@ -555,8 +555,15 @@ def list_claims_on(namespace: str, path: tuple[str, ...], cluster: ClusterView) 
 
 
 def list_first_holders(namespace: str, path: tuple[str, ...], cluster: ClusterView) -> Steps[list[LeaseView]]:
-    """Fetch the holders on the first page of `list_claims_on`. An exclusive holder of the path is always among them."""
-    page = expect((yield Describe(namespace, path)), ClaimPage)
+    """Fetch some of the holders in `list_claims_on`. An exclusive holder of the path is always among them.
+
+    This avoids `Describe`, whose page of waiters would make each member of a crowd pay for the others.
+    """
+    if not (first := expect((yield ListOverlapping(namespace, path, 0, 1)), ClaimNumbers).holders):
+        return []
+    page = expect((yield ReadClaims(namespace, path, first)), ClaimPage)
+    if not page.claims:  # it has just ended, and may have a successor
+        page = expect((yield Describe(namespace, path)), ClaimPage)
     return [view for view in _to_lease_views(page, cluster.anchor) if view.token]
 
 

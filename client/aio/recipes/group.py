@@ -100,7 +100,7 @@ class Group(Recipe):
         except AcquireTimeout as error:
             if error.indefinite:
                 raise
-            views = await self._client._describe(self._members, deadline_ms)
+            views = await self._client._describe((*self._names, member), deadline_ms)
             if all(other.holder != member for other in list_members(views, self._members)):
                 raise
             raise MemberExists(f"{member!r} is already a member of {self!r}") from None

@@ -13,10 +13,8 @@ from typing import Final, Self
 
 from ....core import limits
 from ....core.text import format_name
-from ....core.wire.commands import ListOverlapping
-from ....core.wire.results import ClaimNumbers
 from ...durations import Duration
-from ...errors import AcquireTimeout, BadRequest, LeaseLost, LessorError, NotHeldError, Unavailable, expect
+from ...errors import AcquireTimeout, BadRequest, LeaseLost, LessorError, NotHeldError, Unavailable
 from ...logs import log
 from ...resources import Name, read
 from ...shared.arguments import check_count, check_name_and_ttl, subpath
@@ -129,7 +127,7 @@ class Barrier(Recipe):
         try:
             with gate:
                 roll = self._read_roll()
-                present = self._list(self._presence, count=limits.CLAIMS_SEARCH_MAX).holders
+                present = self._client._list_numbers(self._presence, count=limits.CLAIMS_SEARCH_MAX).holders
                 if (updated := roll.admit(present, self._parties)) is not None:
                     gate.write(updated.encode(), self._roll)
                     return True
@@ -176,7 +174,7 @@ class Barrier(Recipe):
 
     def _describe_older_parties(self) -> str:
         """The parties of 0.15 and earlier wait under another name, and would otherwise just seem to be missing."""
-        count = self._list((*self._gate[:-1], "here")).held
+        count = self._client._list_numbers((*self._gate[:-1], "here")).held
         return f"{count} more wait with lessor 0.15 or earlier; upgrade them, or they cannot meet" if count else ""
 
     def _read_roll(self) -> Roll:
@@ -186,11 +184,7 @@ class Barrier(Recipe):
         return read_tally(self._client.read_register(self._tally).data, claim)
 
     def _count(self, *, after: int = 0) -> int:
-        return self._list(self._presence, after=after).held
-
-    def _list(self, path: tuple[str, ...], *, after: int = 0, count: int = 1) -> ClaimNumbers:
-        query = ListOverlapping(self._client.namespace, path, after, count)
-        return expect(self._client._execute(query), ClaimNumbers)
+        return self._client._list_numbers(self._presence, after=after).held
 
 
 class DoubleBarrier:

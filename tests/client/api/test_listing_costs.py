@@ -68,7 +68,7 @@ def test_a_crowded_name_costs_only_its_own_claims(
 
 
 @pytest.mark.parametrize("api", ["blocking", "asyncio"])
-def test_the_leader_of_a_crowded_election_takes_one_request(
+def test_the_leader_of_a_crowded_election_is_found_without_describing_the_candidates(
     api: str, client: lessor.Client, namespace_url: str, sent: Counter[str]
 ) -> None:
     async def main() -> None:
@@ -77,7 +77,9 @@ def test_the_leader_of_a_crowded_election_takes_one_request(
             await asyncio.to_thread(until, lambda: len(client.describe("x")) > 2 * PAGE, "all candidates are queued")
             sent.clear()
             leader = await asyncio.to_thread(call, api, namespace_url, lambda it: it.election("x").leader())
-            assert (leader.token, sent) == (lease.token, {"Describe": 1})
+            assert (leader.token, sent) == (lease.token, {"ListOverlapping": 1, "ReadClaims": 1})
+            sent.clear()
+            assert (await rival.lock("x").locked(), sent) == (True, {"ListOverlapping": 1})
             for campaign in campaigns:
                 campaign.cancel()
             await asyncio.wait(campaigns)

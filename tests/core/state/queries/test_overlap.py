@@ -132,6 +132,18 @@ def test_a_crowd_on_one_path_is_counted_in_bulk() -> None:
     assert sum(work for work, _ in slices) < 100
 
 
+def test_a_holder_that_ends_between_two_requests_does_not_hide_its_successor() -> None:
+    service = Service()
+    first, second = service.acquire("anna", "x"), service.acquire("bob", "x")
+
+    def query(operation: Any) -> Any:
+        if isinstance(operation, ReadClaims):
+            service.execute(service.admin, Release(first.token))
+        return service.query(operation)
+
+    assert [view.claim for view in run(operations.list_first_holders, query, ("x",))[0]] == [second.claim]
+
+
 def test_a_scan_yields_often_and_misses_no_claim_that_lasts(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     service, rng = Service(), Random(1)
     leases = [service.acquire("anna", f"x/{number % 7}/{number}") for number in range(60)]
