@@ -1,11 +1,14 @@
 """A close waits for the mark of finished work until it is set or its lease has ended, and no longer (P15)."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from lessor.client.errors import ClientClosed, ServiceBusy
+from lessor.client.sansio.unset_marks import UnsetMarks
 from lessor.client.shared.marks.completion import Completion
 from lessor.client.shared.marks.stored_results import encode_result
-from lessor.client.states import Loss
+from lessor.client.states import LeaseState, Loss
 
 from ...support.fake_service import World, delivered
 from ...support.marks import DAY_MS, once
@@ -110,3 +113,18 @@ def test_a_mark_stays_due_while_the_service_is_too_busy_for_it(world, client, le
         world.run(5_000)
     world.finish(closing)
     assert count_marks(world) == 1
+
+
+def test_asking_again_whether_any_mark_is_due_does_not_scan_the_others():
+    leases = [Mock(state=LeaseState.HELD, until_ms=100 if number == 100 else 0) for number in range(200)]
+    deadline = Mock(side_effect=lambda lease: lease.until_ms)
+    marks = UnsetMarks(deadline)
+    for lease in leases:
+        marks.add(lease)
+    assert all(marks.has_due(now_ms) for now_ms in range(100))
+    assert deadline.call_count <= 101 + len(leases)
+    assert not marks.has_due(100)
+    leases[0].until_ms = 200  # a renewal may still arrive
+    assert marks.has_due(100)
+    marks.discard(leases[0])
+    assert not marks.has_due(100)
