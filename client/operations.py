@@ -647,11 +647,13 @@ def search_sessions(namespace: str) -> Steps[list[Session]]:
             return sessions
 
 
-def events_since(namespace: str, name: Name | None, revision: int, *, below: bool) -> PreparedRequest[Events]:
+def events_since(
+    namespace: str, name: Name | None, revision: int, *, below: bool, limit: int | None = None
+) -> PreparedRequest[Events]:
     """Read the events for a name that occurred after `revision`."""
     check_flag("below", below)
     path = () if name is None else to_path(name)
-    operation = ReadEvents(namespace, path, below or name is None, revision, limits.EVENT_PAGE_MAX)
+    operation = ReadEvents(namespace, path, below or name is None, revision, limit or limits.EVENT_PAGE_MAX)
 
     def parse(result: Result) -> Events:
         page = expect(result, EventPage)

@@ -87,6 +87,8 @@ class WatchState:
         self._history: History | None = None  # the one that the cursor belongs to; None until it is known
         self._pending: deque[WatchEvent] = deque()
         self.is_wanted: Callable[[Event], bool] = lambda _: True  # whether an event on the feed is worth a poll
+        self.backlog_max: int | None = None  # this many unread events are skipped, and reported as missed
+        self._skipped_after: int | None = None
         self.has_feed = True  # whether hints are arriving
         self.has_lost_hints = False
         self._hinted_revision = 0  # the latest wanted event on the feed
@@ -132,7 +134,7 @@ class WatchState:
         return self._request_since(self._cursor)
 
     def _request_since(self, revision: int) -> PreparedRequest[Events]:
-        return operations.events_since(self.namespace, self._name, revision, below=self.below)
+        return operations.events_since(self.namespace, self._name, revision, below=self.below, limit=self.backlog_max)
 
     def begin_request(self, history: History) -> None:
         """Note that a request is about to be sent. The starting revision belongs to the history at the first one."""
@@ -155,6 +157,8 @@ class WatchState:
         self._history = history
         self._is_reading = self._is_checking_feed = False
         if self._cursor is None:
+            if self._skipped_after is not None:
+                self._pending.append(Missed(self._skipped_after + 1, page.revision))
             self._cursor = self.revision = page.revision
             self._catching_up = self._hinted_revision > page.revision
             return
@@ -165,6 +169,10 @@ class WatchState:
             self._unwanted_revision = 0
             # Not a new type, because existing readers take anything but a `Missed` for an event.
             self._pending.append(Missed(page.start + 1, page.start, reset=True))
+            return
+        if len(page.events) == self.backlog_max:
+            self._skipped_after, self._cursor = self._cursor, None
+            self._hinted_revision = self._unwanted_revision = 0  # the next response may come from a restored cluster
             return
         if page.missed > self._cursor:
             self._pending.append(Missed(self._cursor + 1, page.missed))

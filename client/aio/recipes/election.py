@@ -1,14 +1,17 @@
 """Leader election."""
 
 import asyncio
+import time
 from types import TracebackType
-from typing import Literal, Self
+from typing import Final, Literal, Self
 
 from ....core.text import format_name
 from ...durations import Duration
+from ...errors import AcquireTimeout
 from ...resources import Name
 from ...shared.acquire_options import pick_options
 from ...shared.arguments import check_name_and_ttl, subpath
+from ...shared.deadline import Deadline
 from ...shared.participants import find_leader, list_candidates
 from ...shared.recipes import Leader
 from ..lease import Lease, OnLost
@@ -16,6 +19,9 @@ from ..lease_client import LeaseClient
 from .base import Recipe
 from .observation import Observation
 from .stable_leadership import StableLeadership
+
+BACKLOG_MAX: Final = 16
+"""With this many unread events, an observer asks for the leader instead. Every candidate that queues adds one."""
 
 
 class Leadership:
@@ -139,8 +145,32 @@ class Election(Recipe):
         return None if lease is None else Leadership(lease)
 
     async def leader(self, *, timeout: Duration | None = None) -> Leader | None:
-        """Return the current leader, or None if there is none."""
+        """Return the current leader, or None if there is none.
+
+        This does not wait for a leader; `wait_for_leader` does. `timeout` limits only the wait for the service.
+        """
         return find_leader(await self._client._list_first_holders(self._name, timeout), self._name)
+
+    async def wait_for_leader(self, timeout: Duration | None = None) -> Leader:
+        """Return the current leader, and wait for one if there is none. This does not make the caller a candidate.
+
+        Raises:
+            AcquireTimeout: no leader was elected in time.
+            Unavailable, ServiceBusy: see `Client.acquire`.
+
+        >>> async def example(client):
+        ...     election = client.election("primary")
+        ...     async with await election.campaign(b"10.0.0.1:80"):
+        ...         print((await election.wait_for_leader(timeout=30)).value)
+        >>> run(example)
+        b'10.0.0.1:80'
+        """
+        deadline = Deadline(time.monotonic, timeout)
+        async with self.observe() as observation:
+            while await observation._advance(deadline):
+                if (leader := observation._last[0]) is not None:
+                    return leader
+        raise AcquireTimeout(f"no leader of {format_name(subpath(self._name))} was elected in time")
 
     async def candidates(self, *, timeout: Duration | None = None) -> list[Leader]:
         """Return the leader, followed by the waiting candidates in queue order. A waiter's `token` is 0."""
@@ -148,7 +178,7 @@ class Election(Recipe):
 
     def observe(self) -> Observation[Leader | None]:
         """Return an iterator that yields the current leader (or None) and then each change. Close it after use."""
-        return Observation(self._client, self._name, fetch=self.leader)
+        return Observation(self._client, self._name, fetch=self.leader, backlog_max=BACKLOG_MAX)
 
     def stable(self) -> StableLeadership:
         """Return a context manager that detects leader changes. See `StableLeadership`."""

@@ -1,11 +1,13 @@
 # Generated from client/aio/recipes/observation.py by tools/make_blocking.py: edit that file, then run `make format`.
 """An iterator over changes to an election's leader or to the membership of a party or group."""
 
+import time
 from collections.abc import Callable
 from types import TracebackType
 from typing import Self
 
 from ...resources import Name
+from ...shared.deadline import Deadline
 from ...shared.participants import may_change_holders
 from ..lease_client import LeaseClient
 from .watching import wake_only_for
@@ -14,8 +16,12 @@ from .watching import wake_only_for
 class Observation[T]:
     """Yields the current value, and then the new value after each change. Short-lived values may be skipped."""
 
-    def __init__(self, client: LeaseClient, name: Name, *, fetch: Callable[[], T]) -> None:
+    def __init__(
+        self, client: LeaseClient, name: Name, *, fetch: Callable[[], T], backlog_max: int | None = None
+    ) -> None:
+        """`backlog_max` is the number of events that cost more to read than a call of `fetch`."""
         self._watch = wake_only_for(client.watch(name), is_wanted=may_change_holders)
+        self._watch._state.backlog_max = backlog_max
         self._fetch = fetch
         self._last: list[T] = []  # empty until the first value, which may be None
         self._stale = True
@@ -33,19 +39,28 @@ class Observation[T]:
         Raises:
             Unavailable, ServiceBusy: the service could not be reached. The call can be retried without missing changes.
         """
+        if not self._advance(Deadline(time.monotonic, None)):
+            raise StopIteration
+        return self._last[0]
+
+    def _advance(self, deadline: Deadline) -> bool:
+        """Wait for the next value, and store it in `_last`. Return False if the time runs out or this is closed."""
         if not self._last:
             self._watch.__enter__()
             if self._watch.closed:
-                raise StopIteration
+                return False
         while True:
-            if not self._stale:
-                self._stale = may_change_holders(next(self._watch))
-                continue
+            while not self._stale:
+                if deadline.expired or (event := self._watch.next(deadline.remaining())) is None:
+                    return False
+                self._stale = may_change_holders(event)
+            while self._watch._state.pop_event() is not None:
+                pass  # one fetch covers all the events that have been read
             value = self._fetch()
             self._stale = False
             if [value] != self._last:
                 self._last = [value]
-                return value
+                return True
 
     def __enter__(self) -> Self:
         return self

@@ -1,9 +1,13 @@
 """A recipe sends no request for an event that it is not waiting for."""
 
+import time
+from unittest.mock import Mock
+
 import pytest
 
 from lessor.client.operations import Events
-from lessor.client.sansio.watch import WatchState
+from lessor.client.sansio.watch import Missed, WatchState
+from lessor.client.shared.deadline import Deadline
 from lessor.client.shared.participants import may_change_holders
 from lessor.client.sync.watch import Watch
 from lessor.core.wire.events import Event
@@ -62,3 +66,24 @@ def test_a_recipe_says_which_events_it_wants(one, monkeypatch, wait, wanted, unw
     assert is_wanted(event(1, wanted))
     assert not is_wanted(event(1, "renewed"))
     assert not is_wanted(event(1, *unwanted))
+
+
+def test_a_long_backlog_is_skipped_if_only_the_present_matters(state):
+    state.backlog_max = 2
+    assert state.next_request().operation.limit == 2
+    state.handle_page(page(3, event(2, "queued"), event(3, "queued")))
+    assert (state.pop_event(), state.is_poll_due) == (None, True)
+    state.handle_page(page(900))
+    assert (state.pop_event(), state.pop_event(), state.is_poll_due) == (Missed(2, 900), None, False)
+
+
+def test_an_observer_reads_once_for_a_burst_of_changes(one, other):
+    with one.party("x").observe() as observation:
+        assert next(observation) == []
+        observation._fetch = fetch = Mock(wraps=observation._fetch)
+        leases = [other.party("x").join() for _ in range(10)]
+        assert len(next(observation)) == 10
+        assert not observation._advance(Deadline(time.monotonic, 0.05))
+        assert fetch.call_count == 1
+        for lease in leases:
+            lease.release()
