@@ -353,3 +353,26 @@ def test_a_reader_never_sees_a_mixture_of_deadlines(tmp_path: Path):
             deadlines = kept_leases.DeadlineReader(tmp_path).read()
             assert (len(deadlines), len(set(deadlines.values()))) in ((0, 0), (300, 1))
         writer.result()
+
+
+def test_many_leases_are_spread_over_files_and_keep_their_own_limits(tmp_path, monkeypatch):
+    """The kernel scans all of a file's locks for each question, and merges only those of adjacent tokens."""
+    monkeypatch.setattr(kept_leases, "_LEASES_PER_FILE", 10)
+    file, tokens = kept_leases.ProofFile(tmp_path, (7, 0)), range(1, 4_000, 2)
+    for token in tokens:
+        file.keep(token, 500 if token % 3 == 0 else None)
+    for token in tokens[::5]:
+        file.drop(token)
+    for token in (9, 3_009):  # there is room in the first file again
+        file.keep(token, 501)
+    file.drop(3_013)
+    program = (
+        "import sys, pathlib; from lessor.transport.local import kept_leases; folder = pathlib.Path(sys.argv[1])\n"
+        "kept_leases.remove_unused(folder); print(*kept_leases.find_kept(folder, (7, 0), range(1, 4_000), 500))"
+    )
+    kept = map(int, subprocess.check_output([sys.executable, "-c", program, tmp_path], text=True).split())
+    assert sorted(kept) == sorted({token for token in tokens if token % 3} - {*tokens[::5], 3_013} | {9, 3_009})
+    assert len(list(tmp_path.iterdir())) == 32
+    file.remove()
+    file.keep(5_001)
+    assert not list(tmp_path.iterdir())

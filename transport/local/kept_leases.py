@@ -4,6 +4,9 @@ Each session has a *proof file*, in which its client locks the byte at the token
 locks belong to the process: no child inherits them, and an exec or a death ends them. Setting one touches no disk.
 A second lock can give a lease a time limit, by covering all later times in a region that its token selects.
 
+The kernel scans all of a file's locks for each question, and merges only adjacent ones. A session with many leases
+therefore puts the rest into *overflow files*, which their tokens select.
+
 The node replaces one file of deadlines as a whole, so a reader never sees part of a value. All times are those of
 `KernelClock`. Every doubt counts against the holder, so that the TTL applies.
 """
@@ -12,7 +15,8 @@ import errno
 import os
 import re
 import struct
-from collections.abc import Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -29,7 +33,7 @@ Holder = tuple[int, int]
 Deadlines = Mapping[tuple[int, int, int], int]
 """By token, session and attachment number."""
 
-_NAME: Final = re.compile(r"alive-[0-9]+-[0-9]+")
+_NAME: Final = re.compile(r"alive-[0-9]+-[0-9]+(-[0-9]+)?")
 _DEADLINES_FILE: Final = "deadlines"
 _DEADLINE: Final = struct.Struct("<4q")
 
@@ -41,6 +45,13 @@ _REGION_SIZE: Final = 1 << 40
 """34 years in milliseconds."""
 
 _REGION_COUNT: Final = 1 << 21
+
+_LEASES_PER_FILE: Final = 500
+"""How many leases a session's own file takes. Most sessions thus need a single descriptor."""
+
+_OVERFLOW_FILES: Final = 31
+"""A prime, so that regularly spaced tokens use all of them."""
+
 _MODE: Final = 0o644  # the node may be another user; the folder keeps others out
 
 
@@ -48,21 +59,66 @@ def _to_path(folder: Path, holder: Holder) -> Path:
     return folder / f"alive-{holder[0]}-{holder[1]}"
 
 
+def _to_overflow_path(path: Path, number: int) -> Path:
+    return path.with_name(f"{path.name}-{number}")
+
+
+def _find_overflow(token: int) -> int:
+    """Runs of adjacent tokens stay together, so that their locks merge."""
+    return token // 64 % _OVERFLOW_FILES
+
+
 def _find_region(token: int) -> int:
     return _LIMITS_START + token % _REGION_COUNT * _REGION_SIZE
 
 
 class ProofFile:
-    """A client's file. Its process must not open it again, because closing any descriptor ends all the locks."""
+    """A session's file, and its overflow files. Any thread may keep and drop leases."""
 
     def __init__(self, folder: Path, holder: Holder) -> None:
         """Create the file, or raise OSError."""
+        self._first = _LockFile(_to_path(folder, holder))
+        self._tokens: set[int] = set()  # those in the first file
+        self._overflow: dict[int, _LockFile] = {}
+
+    def keep(self, token: int, until_ms: int | None = None) -> None:
+        """Have the node renew a lease while this process lives, but not from `until_ms` on. That may only grow."""
+        if token in self._tokens or len(self._tokens) < _LEASES_PER_FILE:
+            self._tokens.add(token)
+            self._first.keep(token, until_ms)
+            return
+        with suppress(OSError):
+            if (number := _find_overflow(token)) not in self._overflow and self._first.is_open():
+                self._overflow[number] = _LockFile(_to_overflow_path(self._first.path, number))
+                if not self._first.is_open():  # another thread has removed the others
+                    self.remove()
+            if (file := self._overflow.get(number)) is not None:
+                file.keep(token, until_ms)
+
+    def drop(self, token: int) -> None:
+        """A lease whose limit was postponed may be in both files."""
+        self._tokens.discard(token)
+        self._first.drop(token)
+        if (file := self._overflow.get(_find_overflow(token))) is not None:
+            file.drop(token)
+
+    def remove(self) -> None:
+        self._first.remove()
+        for file in self._overflow.copy().values():
+            file.remove()
+
+
+class _LockFile:
+    """A client's file. Its process must not open it again, because closing any descriptor ends all the locks."""
+
+    def __init__(self, path: Path) -> None:
+        """Create the file, or raise OSError."""
         if not HAS_RANGE_LOCKS:
             raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
-        require_reliable_locks(folder)
-        self._path = _to_path(folder, holder)
+        require_reliable_locks(path.parent)
+        self.path = path
         self._limited: dict[int, int] = {}  # the token that uses each region
-        self._fd = native.open_fd(self._path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _MODE)
+        self._fd = native.open_fd(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _MODE)
         self._stat = os.fstat(self._fd)
         _open_files.add(self)
         try:
@@ -73,8 +129,10 @@ class ProofFile:
             self.remove()
             raise
 
-    def keep(self, token: int, until_ms: int | None = None) -> None:
-        """Have the node renew a lease while this process lives, but not from `until_ms` on. That may only grow."""
+    def is_open(self) -> bool:
+        return self._fd != _CLOSED
+
+    def keep(self, token: int, until_ms: int | None) -> None:
         try:
             if until_ms is not None:
                 region, allowed_ms = _find_region(token), min(max(1, until_ms), _REGION_SIZE - 1)
@@ -98,7 +156,7 @@ class ProofFile:
     def remove(self) -> None:
         self.close()
         with suppress(OSError):
-            self._path.unlink()
+            self.path.unlink()
 
     def close(self) -> None:
         fd, self._fd = self._fd, _CLOSED
@@ -111,7 +169,7 @@ class ProofFile:
 _CLOSED: Final = 2**31 - 1
 """No process has this descriptor. A negative one would raise ValueError instead of OSError."""
 
-_open_files: set[ProofFile] = set()
+_open_files: set[_LockFile] = set()
 
 
 def close_inherited_proofs() -> None:
@@ -119,13 +177,21 @@ def close_inherited_proofs() -> None:
         file.close()
 
 
-def find_kept(folder: Path, holder: Holder, tokens: Iterable[int], now_ms: int) -> list[int]:
+def find_kept(folder: Path, holder: Holder, tokens: Collection[int], now_ms: int) -> list[int]:
     """Return those of a holder's tokens that a live process wants to keep."""
+    path, rest = _to_path(folder, holder), defaultdict[int, list[int]](list)
+    kept = _probe(path, tokens, now_ms)
+    for token in set(tokens).difference(kept):
+        rest[_find_overflow(token)].append(token)
+    return kept + [token for number in rest for token in _probe(_to_overflow_path(path, number), rest[number], now_ms)]
+
+
+def _probe(path: Path, tokens: Iterable[int], now_ms: int) -> list[int]:
     if not HAS_RANGE_LOCKS:
         return []
     try:
-        require_reliable_locks(folder)
-        fd = native.open_fd(_to_path(folder, holder), os.O_RDONLY | O_NOFOLLOW | O_NONBLOCK)
+        require_reliable_locks(path.parent)
+        fd = native.open_fd(path, os.O_RDONLY | O_NOFOLLOW | O_NONBLOCK)
         try:
             return [t for t in tokens if is_range_locked(fd, t) and not is_range_locked(fd, _find_region(t) + now_ms)]
         finally:
