@@ -1,7 +1,6 @@
 """Finds the leader or the members among the claims on a recipe's name, and says when to read again."""
 
 from collections.abc import Iterable
-from typing import Final
 
 from ...core.wire.events import DELETED, OWNERS_CHANGED, Event
 from ...core.wire.resources import Resource
@@ -9,9 +8,6 @@ from ..resources import Name, to_path
 from ..sansio.watch import WatchEvent
 from ..views import LeaseView
 from .recipes import Leader, LeadershipChanged, Member
-
-LEASE_CHECK_INTERVAL_S: Final = 1.0
-"""How often a participant that is waiting for an event checks that it still holds its own lease."""
 
 
 def find_leader(views: Iterable[LeaseView], name: Name) -> Leader | None:

@@ -19,10 +19,10 @@ from ...logs import log
 from ...resources import Name, read
 from ...shared.arguments import check_count, check_name_and_ttl, subpath
 from ...shared.deadline import Deadline
-from ...shared.participants import LEASE_CHECK_INTERVAL_S
 from ...shared.roll import PARTIES_MAX, Roll, encode_tally, read_tally
 from ..lease import Lease
 from ..lease_client import LeaseClient
+from ..watch import Watch
 from .base import Recipe
 
 LEAVE_TIMEOUT_S: Final = 1.0
@@ -33,6 +33,7 @@ LEAVE_TIMEOUT_S_PER_PARTY: Final = 0.005
 """The requests of the gate's holder may queue behind those of all the other parties."""
 
 FIRST_RETRY_S: Final = 0.02
+RETRY_S_MAX: Final = 1.0
 """How soon the newest party tries again if the barrier is full, but its gate is taken."""
 
 
@@ -81,20 +82,23 @@ class Barrier(Recipe):
                 counts as present. If the error is `indefinite`, the others may have counted it and passed.
             LeaseLost: the service lost contact with this party and no longer counts it.
         """
-        deadline = Deadline(time.monotonic, timeout)
-        with self._client.acquire(read(*self._presence), ttl=self._ttl, timeout=timeout) as presence:
-            outcome = self._wait_for_round(presence, deadline)
+        deadline, watch = Deadline(time.monotonic, timeout), self._client.watch(self._roll)
+        # A loss ends the wait. Waking up to check would also cut short the watch's requests, which a crowd delays.
+        with self._client.acquire(
+            read(*self._presence), ttl=self._ttl, timeout=timeout, on_lost=lambda _: watch._close(None)
+        ) as presence:
+            outcome = self._wait_for_round(presence, watch, deadline)
         self._clean_up()
         if isinstance(outcome, LessorError):
             raise outcome
         return outcome
 
-    def _wait_for_round(self, presence: Lease, deadline: Deadline) -> int | LessorError:
+    def _wait_for_round(self, presence: Lease, watch: Watch, deadline: Deadline) -> int | LessorError:
         """Return the party's index, or the error to raise once it has cleaned up."""
         claim, retry_s, is_first_check = presence._record.claim, FIRST_RETRY_S, True
-        with self._client.watch(self._roll) as watch:
+        with watch:
             while True:
-                roll, retry = self._read_roll(), Deadline(time.monotonic, None)
+                roll = self._read_roll()
                 if (index := roll.find_index(claim, self._parties)) is not None:
                     return index  # if the presence lease was lost, `wait` will raise when it releases that lease
                 if claim <= roll.last:
@@ -104,18 +108,18 @@ class Barrier(Recipe):
                     if self._try_open():
                         continue
                     # A whole crowd may be here, so the others retry only in case the newer ones have died.
-                    retry.limit(retry_s * (1 + self._count(after=claim)))
-                    retry_s = min(2 * retry_s, LEASE_CHECK_INTERVAL_S)
-                elif is_first_check and (older := self._describe_older_parties()):
-                    log.warning("at the barrier %s, %s", format_name(self._gate[:-1]), older)
+                    newer = self._count(after=claim)
+                    pause_s: float | None = deadline.remaining_at_most(retry_s * (1 + newer))
+                    retry_s = min(2 * retry_s, RETRY_S_MAX)
+                else:
+                    if is_first_check and (older := self._describe_older_parties()):
+                        log.warning("at the barrier %s, %s", format_name(self._gate[:-1]), older)
+                    pause_s = deadline.remaining()
                 is_first_check = False
-                while True:
-                    presence.check()
-                    if deadline.expired:
-                        return self._withdraw(presence)
-                    pause_s = deadline.remaining_at_most(retry.remaining_at_most(LEASE_CHECK_INTERVAL_S))
-                    if watch.next(pause_s) is not None or retry.expired:
-                        break
+                event = None if deadline.expired else watch.next(pause_s)
+                presence.check()
+                if event is None and deadline.expired:
+                    return self._withdraw(presence)
 
     def _try_open(self, *, leaving: int = 0) -> bool:
         """If the gate is free, let all complete rounds pass, and return whether there were any.

@@ -9,6 +9,7 @@ import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, Unavailable
 from lessor.client.aio.lease import Lease
 from lessor.client.aio.recipes import barrier
+from lessor.client.aio.watch import Watch
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared.deadline import Deadline
 
@@ -25,11 +26,16 @@ def run(node, request):
 @pytest.fixture
 def overdue(monkeypatch):
     """Return a set of tasks. Add a party's task to make its timeout expire."""
-    tasks = set()
-    monkeypatch.setattr(
-        Deadline, "expired", property(lambda it: asyncio.current_task() in tasks or not it.remaining_at_most(1))
-    )
-    monkeypatch.setattr(barrier, "LEASE_CHECK_INTERVAL_S", 0.02)
+    tasks, wait = set(), Watch.next
+
+    async def wait_unless_overdue(watch, pause_s):
+        event = await wait(watch, 0.02)
+        while event is None and pause_s is None and asyncio.current_task() not in tasks:
+            event = await wait(watch, 0.02)
+        return event
+
+    monkeypatch.setattr(Deadline, "expired", property(lambda _: asyncio.current_task() in tasks))
+    monkeypatch.setattr(Watch, "next", wait_unless_overdue)
     monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", 60)
     return tasks
 
