@@ -87,39 +87,53 @@ class Barrier(Recipe):
         with self._client.acquire(
             read(*self._presence), ttl=self._ttl, timeout=timeout, on_lost=lambda _: watch._close(None)
         ) as presence:
-            outcome = self._wait_for_round(presence, watch, deadline)
+            try:
+                outcome = self._wait_despite_overload(presence, watch, deadline)
+            finally:
+                watch.close()
         self._clean_up()
         if isinstance(outcome, LessorError):
             raise outcome
         return outcome
 
+    def _wait_despite_overload(self, presence: Lease, watch: Watch, deadline: Deadline) -> int | LessorError:
+        """A crowd can make its own requests time out, and one party that dropped out would hold up all the others."""
+        while True:
+            try:
+                return self._wait_for_round(presence, watch, deadline)
+            except Unavailable:
+                presence.check()
+                if deadline.expired:
+                    raise
+            self._client._connection.sleep(FIRST_RETRY_S)
+
     def _wait_for_round(self, presence: Lease, watch: Watch, deadline: Deadline) -> int | LessorError:
         """Return the party's index, or the error to raise once it has cleaned up."""
         claim, retry_s, is_first_check = presence._record.claim, FIRST_RETRY_S, True
-        with watch:
-            while True:
-                roll = self._read_roll()
-                if (index := roll.find_index(claim, self._parties)) is not None:
-                    return index  # if the presence lease was lost, `wait` will raise when it releases that lease
-                if claim <= roll.last:
-                    return LeaseLost("a round has passed without this party, because the service could not reach it")
-                # Each party counts after it has arrived, so the newest one sees all the others.
-                if self._count(after=roll.last) >= self._parties:
-                    if self._try_open():
-                        continue
-                    # A whole crowd may be here, so the others retry only in case the newer ones have died.
-                    newer = self._count(after=claim)
-                    pause_s: float | None = deadline.remaining_at_most(retry_s * (1 + newer))
-                    retry_s = min(2 * retry_s, RETRY_S_MAX)
-                else:
-                    if is_first_check and (older := self._describe_older_parties()):
-                        log.warning("at the barrier %s, %s", format_name(self._gate[:-1]), older)
-                    pause_s = deadline.remaining()
-                is_first_check = False
-                event = None if deadline.expired else watch.next(pause_s)
-                presence.check()
-                if event is None and deadline.expired:
-                    return self._withdraw(presence)
+        watch.__enter__()
+        while True:
+            roll = self._read_roll()
+            if (index := roll.find_index(claim, self._parties)) is not None:
+                return index  # if the presence lease was lost, `wait` will raise when it releases that lease
+            if claim <= roll.last:
+                return LeaseLost("a round has passed without this party, because the service could not reach it")
+            # Each party counts after it has arrived, so the newest one sees all the others.
+            if self._count(after=roll.last) >= self._parties:
+                if self._try_open():
+                    continue
+                # A whole crowd may be here, so the others retry only in case the newer ones have died.
+                newer = self._count(after=claim)
+                pause_s: float | None = deadline.remaining_at_most(retry_s * (1 + newer))
+                retry_s = min(2 * retry_s, RETRY_S_MAX)
+            else:
+                if is_first_check and (older := self._describe_older_parties()):
+                    log.warning("at the barrier %s, %s", format_name(self._gate[:-1]), older)
+                pause_s = deadline.remaining()
+            is_first_check = False
+            event = None if deadline.expired else watch.next(pause_s)
+            presence.check()
+            if event is None and deadline.expired:
+                return self._withdraw(presence)
 
     def _try_open(self, *, leaving: int = 0) -> bool:
         """If the gate is free, let all complete rounds pass, and return whether there were any.
