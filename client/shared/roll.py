@@ -10,6 +10,8 @@ from itertools import accumulate, batched
 from operator import sub
 from typing import Final
 
+import cbor2
+
 from ...core import limits
 from ...core.value import frozen
 
@@ -19,20 +21,17 @@ PARTIES_MAX: Final = limits.CLAIMS_SEARCH_MAX // 2
 
 @frozen
 class Roll:
-    """The parties of the latest rounds, in ascending order.
+    """The parties of the latest rounds, in ascending order. A round never changes, and so neither does an index."""
 
-    Invariant: it consists of whole rounds, and grows only at its end, so a party's index never changes.
-    """
-
-    passed: tuple[int, ...] = ()
+    rounds: tuple[tuple[int, ...], ...] = ()
 
     @property
     def last(self) -> int:
         """The claim after which the next round begins."""
-        return self.passed[-1] if self.passed else 0
+        return self.rounds[-1][-1] if self.rounds else 0
 
-    def find_index(self, claim: int, parties: int) -> int | None:
-        return self.passed.index(claim) % parties if claim in self.passed else None
+    def find_index(self, claim: int) -> int | None:
+        return next((each.index(claim) for each in self.rounds if claim in each), None)
 
     def list_waiting(self, present: Sequence[int]) -> list[int]:
         return list(filter(self.last.__lt__, present))
@@ -40,20 +39,17 @@ class Roll:
     def admit(self, present: Sequence[int], parties: int) -> Roll | None:
         """Add every complete round, or return None if there is none. A round stays until its parties have left."""
         waiting, here = self.list_waiting(present), frozenset(present)
-        if not (admitted := waiting[: len(waiting) - len(waiting) % parties]):
+        if not (admitted := [each for each in batched(waiting, parties, strict=False) if len(each) == parties]):
             return None
-        rounds = batched(self.passed, parties, strict=False)
-        return Roll((*[claim for each in rounds if not here.isdisjoint(each) for claim in each], *admitted))
+        return Roll((*[each for each in self.rounds if not here.isdisjoint(each)], *admitted))
 
     def encode(self) -> bytes:
         """Every party reads this, and the gaps compress to a byte or two each."""
-        gaps = map(sub, self.passed, (0, *self.passed), strict=False)
-        return zlib.compress(struct.pack(f"<{len(self.passed)}Q", *gaps))
+        return zlib.compress(cbor2.dumps([list(map(sub, each, (0, *each), strict=False)) for each in self.rounds]))
 
     @staticmethod
     def decode(data: bytes) -> Roll:
-        packed = data and zlib.decompress(data)
-        return Roll(tuple(accumulate(struct.unpack(f"<{len(packed) // 8}Q", packed))))
+        return Roll(tuple([tuple(accumulate(gaps)) for gaps in cbor2.loads(zlib.decompress(data))]) if data else ())
 
 
 def encode_tally(waiting: Sequence[int]) -> bytes:

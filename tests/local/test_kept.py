@@ -376,3 +376,16 @@ def test_many_leases_are_spread_over_files_and_keep_their_own_limits(tmp_path, m
     file.remove()
     file.keep(5_001)
     assert not list(tmp_path.iterdir())
+
+
+def test_a_lease_is_kept_even_if_its_overflow_file_cannot_be_created(tmp_path, monkeypatch):
+    monkeypatch.setattr(kept_leases, "_LEASES_PER_FILE", 0)
+    file = kept_leases.ProofFile(tmp_path, (7, 0))
+    (tmp_path / "alive-7-0-0").touch()  # as another thread may just have done
+    file.keep(1)
+    program = (
+        "import sys, pathlib; from lessor.transport.local import kept_leases\n"
+        "print(*kept_leases.find_kept(pathlib.Path(sys.argv[1]), (7, 0), [1, 2], 500))"
+    )
+    assert subprocess.check_output([sys.executable, "-c", program, tmp_path], text=True).split() == ["1"]
+    file.remove()

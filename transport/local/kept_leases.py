@@ -83,17 +83,21 @@ class ProofFile:
 
     def keep(self, token: int, until_ms: int | None = None) -> None:
         """Have the node renew a lease while this process lives, but not from `until_ms` on. That may only grow."""
-        if token in self._tokens or len(self._tokens) < _LEASES_PER_FILE:
+        is_extra = token not in self._tokens and len(self._tokens) >= _LEASES_PER_FILE
+        if is_extra and (file := self._open_overflow(_find_overflow(token))) is not None:
+            file.keep(token, until_ms)
+        else:
             self._tokens.add(token)
             self._first.keep(token, until_ms)
-            return
-        with suppress(OSError):
-            if (number := _find_overflow(token)) not in self._overflow and self._first.is_open():
+
+    def _open_overflow(self, number: int) -> _LockFile | None:
+        """Return None if there is no descriptor to spare, or if another thread is just creating the file."""
+        if number not in self._overflow and self._first.is_open():
+            with suppress(OSError):
                 self._overflow[number] = _LockFile(_to_overflow_path(self._first.path, number))
-                if not self._first.is_open():  # another thread has removed the others
-                    self.remove()
-            if (file := self._overflow.get(number)) is not None:
-                file.keep(token, until_ms)
+            if not self._first.is_open():  # another thread has removed the others
+                self.remove()
+        return self._overflow.get(number)
 
     def drop(self, token: int) -> None:
         """A lease whose limit was postponed may be in both files."""

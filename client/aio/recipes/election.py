@@ -9,6 +9,7 @@ from ....core.text import format_name
 from ...durations import Duration
 from ...errors import AcquireTimeout
 from ...resources import Name
+from ...sansio.acquire import RESPONSE_GRACE_MS
 from ...shared.acquire_options import pick_options
 from ...shared.arguments import check_name_and_ttl, subpath
 from ...shared.deadline import Deadline
@@ -166,7 +167,14 @@ class Election(Recipe):
         b'10.0.0.1:80'
         """
         deadline = Deadline(time.monotonic, timeout)
-        async with self.observe() as observation:
+
+        async def fetch() -> Leader | None:
+            longest_s = self._client._connection.request_timeout_ms / 1000
+            return await self.leader(timeout=max(RESPONSE_GRACE_MS / 1000, deadline.remaining_at_most(longest_s)))
+
+        if (leader := await fetch()) is not None:  # this also reports an outage in time, which a new watch would not
+            return leader
+        async with Observation(self._client, self._name, fetch=fetch, backlog_max=BACKLOG_MAX) as observation:
             while await observation._advance(deadline):
                 if (leader := observation._last[0]) is not None:
                     return leader

@@ -63,7 +63,8 @@ class Barrier(Recipe):
 
     @property
     def _presence(self) -> tuple[str, ...]:
-        return *self._gate[:-1], "arrived"
+        """No program would choose this segment. Any claim on it, or below it, would count as a party."""
+        return *self._gate[:-1], ".lessor-party"
 
     @property
     def _roll(self) -> tuple[str, ...]:
@@ -113,7 +114,7 @@ class Barrier(Recipe):
         watch.__enter__()
         while True:
             roll = self._read_roll()
-            if (index := roll.find_index(claim, self._parties)) is not None:
+            if (index := roll.find_index(claim)) is not None:
                 return index  # if the presence lease was lost, `wait` will raise when it releases that lease
             if claim <= roll.last:
                 return LeaseLost("a round has passed without this party, because the service could not reach it")
@@ -157,8 +158,8 @@ class Barrier(Recipe):
 
     def _withdraw(self, presence: Lease) -> int | AcquireTimeout:
         """Leave the barrier, unless this party turns out to have passed."""
-        claim, timeout_s = presence._record.claim, LEAVE_TIMEOUT_S + LEAVE_TIMEOUT_S_PER_PARTY * self._parties
-        arrived = self._count(after=self._read_roll().last)
+        claim, arrived = presence._record.claim, self._count(after=self._read_roll().last)
+        timeout_s = LEAVE_TIMEOUT_S + LEAVE_TIMEOUT_S_PER_PARTY * arrived
         if arrived > self._read_tally(claim):
             self._try_open(leaving=claim)
         older = self._describe_older_parties()
@@ -168,7 +169,7 @@ class Barrier(Recipe):
         except AcquireTimeout, Unavailable:
             gate = self._client.try_acquire(read(*self._gate), ttl=self._ttl)
         with nullcontext() if gate is None else gate:
-            if (index := self._read_roll().find_index(claim, self._parties)) is not None:
+            if (index := self._read_roll().find_index(claim)) is not None:
                 return index
             arrived = min(max(arrived, self._read_tally(claim)), self._parties)
             presence.release()

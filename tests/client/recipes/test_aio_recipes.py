@@ -200,7 +200,7 @@ def test_barriers_open_for_all_parties_except_cancelled_ones(run: Callable[[Body
         cancelled_waiter = asyncio.create_task(barrier.wait())
 
         async def one_is_here() -> bool:
-            return len(await client.describe(("b", "arrived"))) == 1
+            return len(await client.describe(("b", ".lessor-party"))) == 1
 
         await until(one_is_here, "it is here")
         cancelled_waiter.cancel()

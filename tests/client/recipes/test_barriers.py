@@ -12,10 +12,11 @@ from lessor.client.aio.recipes import barrier
 from lessor.client.aio.watch import Watch
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared.deadline import Deadline
+from lessor.client.shared.roll import Roll
 
 from ..loops import run_with_client, until
 
-GATE, PRESENCE = ("b", "gate"), ("b", "arrived")
+GATE, PRESENCE = ("b", "gate"), ("b", ".lessor-party")
 
 
 @pytest.fixture
@@ -237,3 +238,8 @@ def test_a_crowd_neither_takes_turns_nor_describes_the_others(run, monkeypatch):
 def test_too_many_parties_are_refused(one):
     with pytest.raises(BadRequest, match="10,000"):
         one.barrier("b", 10_001)
+
+
+def test_a_round_keeps_its_indexes_when_the_name_is_used_with_fewer_parties():
+    roll = Roll().admit([11, 12, 13, 14], 4).admit([13, 15, 16, 17], 2)
+    assert [Roll.decode(roll.encode()).find_index(claim) for claim in (13, 15, 16, 17)] == [2, 0, 1, None]

@@ -249,7 +249,7 @@ def test_a_barrier_opens_when_all_have_come_and_can_be_reused(
     clients = [make() for _ in range(3)]
     for _ in range(3):
         early = [background(client.barrier("b", 3).wait) for client in clients[:2]]
-        until(lambda: len(clients[2].describe(("b", "arrived"))) == 2, "two are here")
+        until(lambda: len(clients[2].describe(("b", ".lessor-party"))) == 2, "two are here")
         assert not any(one.done() for one in early)
         last = clients[2].barrier("b", 3).wait(SOON_S)
         assert sorted([last, *[one.result(SOON_S) for one in early]]) == [0, 1, 2]
@@ -312,7 +312,7 @@ def test_a_double_barrier_holds_everybody_until_all_have_finished(
 
     early = background(work)
     with other.double_barrier("d", 2):
-        until(lambda: other.describe(("d", "end", "arrived")), "the other one has ended")
+        until(lambda: other.describe(("d", "end", ".lessor-party")), "the other one has ended")
         assert not early.done()
         ended.set()
     assert early.result(SOON_S)
