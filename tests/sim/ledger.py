@@ -66,7 +66,7 @@ class Ledger(Checker):
         if batch is None:
             turns.follow_other(begins_term=isinstance(entry, Lead) and entry.ballot == state.header.term)
         else:
-            turns.settled = next((step.after for step in self.world.referee.steps if step.is_settling), None)
+            turns.steps = self.world.referee.steps
             turns.follow_batch(state.clock_ms, self.world.referee.executions, events)
             turns.follow_steps(self.world.referee.steps)
         self.backlog.record(state, events, turns, self.world.referee.runs, is_batch=batch is not None)

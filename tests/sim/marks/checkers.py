@@ -32,11 +32,14 @@ class StepChecker(Checker):
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         for step in self.world.referee.steps:
-            for rule in () if step.is_settling else (*self.rules, self.check):
+            for rule in (self.check_settling,) if step.is_settling else (*self.rules, self.check):
                 for violation in rule(step):
                     raise self.fail(f"slot {slot}: {violation}")
 
     def check(self, step: Step) -> Iterator[str]:
+        yield from ()
+
+    def check_settling(self, step: Step) -> Iterator[str]:
         yield from ()
 
     def list_ended_leases(self, step: Step) -> Iterator[tuple[Event, Op]]:
@@ -196,6 +199,14 @@ class DefiniteMarks(StepChecker):
             if event.kind == "marked" or event.token in self.ends.get(event.holder, ()):  # not from a backup
                 self.ends.setdefault(event.holder, {})[event.token] = event.cause
                 yield from self._compare(self.world.history.acquires[event.holder])
+
+    def check_settling(self, step: Step) -> Iterator[str]:
+        """A permit that has become part of a counter can no longer be withdrawn."""
+        for token, _ in step.before.marks.items() - step.after.marks.items():
+            for ends in self.ends.values():
+                if token in ends:
+                    ends[token] = causes.MERGED
+        yield from ()
 
     def call_ended(self, op: Op) -> None:
         for violation in self._compare(op):

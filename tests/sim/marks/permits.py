@@ -8,16 +8,13 @@ from typing import TYPE_CHECKING, Any, Final
 from lessor.client.shared.marks.periods import Period
 from lessor.client.shared.refusals import Refusals
 from lessor.core import limits
-from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import FOREVER, AdjustPermit, Claim, ClaimRequest
-from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import ClaimStatus, Throttled
 
 from ...support.marks import permit, permits
 from ...support.model.counter_rules import check_counters
 from ...support.model.mark_steps import Step
 from ...support.model.permit_rules import PERMIT_RULES
-from ..checkers.base import Checker
 from ..clock import MS
 from ..history import Op, Verdict
 from .application import LIMITED, NAMESPACE, PENDING_MAX, MarkApplication
@@ -105,14 +102,11 @@ class CombinedLimits(StepChecker):
     rules = PERMIT_RULES
 
 
-class ExactCounters(Checker):
+class ExactCounters(StepChecker):
     guarantee = "counters"
-    full_model = False
 
-    def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        for step in self.world.referee.steps:
-            for violation in check_counters(step):
-                raise self.fail(f"slot {slot}: {violation}")
+    def check_settling(self, step: Step) -> Iterator[str]:
+        return check_counters(step)
 
 
 class RepeatedRefusals(StepChecker):

@@ -84,7 +84,9 @@ def _restore_drops_results(build: Around, state: StateMachine, *args: Any, **kwa
 
 @_wraps(LeaseRecord, "make_release", "the release of a lost lease omits its result", ReplayedResults, **SLOW_WORK)
 def _result_unsent(make_release: Around, self: LeaseRecord) -> Any:
-    return make_release(replace(self, result=b"") if self.loss else self)
+    return make_release(
+        replace(self, ending=replace(self.ending, result=b"")) if self.loss and self.ending.result else self
+    )
 
 
 @_wraps(stored_results, "fetch_result", "a large result is only measured", ReplayedResults)

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
-from lessor.core.wire import causes
+from lessor.core.wire import causes, versions
 from lessor.core.wire.commands import (
     FOREVER,
     PING_FIELD_COUNT,
@@ -29,7 +29,7 @@ from lessor.core.wire.resources import Mode
 from lessor.core.wire.results import SESSION_EXPIRED, SESSION_STOLEN, Failed, KeepAliveResult, SessionOpened, Throttled
 from lessor.core.wire.traits import SESSIONLESS
 
-from ...support.model.mark_steps import Name, Step, find_limit, list_limits, list_names
+from ...support.model.mark_steps import Name, Step, find_limit, is_period, list_limits, list_names
 from ..backlog import ENDINGS, SESSION_ENDINGS
 from ..full_model.checkers.view import paths_overlap
 
@@ -125,7 +125,7 @@ class Turns:
         self.waiters: dict[int, Waiter] = {}
         self.grace_ends_ms: dict[int, int] = {}  # by unresponsive session; 0 once it is absent
         self._permits: dict[int, Permit] = {}
-        self.settled: Any = None  # the moment after the old permits of this slot have merged
+        self.steps: list[Step] = []  # those of the slot that is being followed
         self._clock_ms = 0
         self._begin_slot()
 
@@ -183,9 +183,10 @@ class Turns:
         waiters = (*self.waiters.values(), *self.removed)
         return {each.claim: tuple(list_names(each.request)) for each in waiters if isinstance(each.request, ClaimAny)}
 
-    def find_fit_ms(self, request: ClaimRequest) -> int:
+    def find_fit_ms(self, request: ClaimRequest, *, with_periods: bool = True) -> int:
         """Return the first time at which a claim's permits fit beside those that have been given."""
-        room = {limit.name: limit.units_max - limit.cost for limit in list_limits(request)}
+        asked = [limit for limit in list_limits(request) if with_periods or not is_period(limit.name)]
+        room = {limit.name: limit.units_max - limit.cost for limit in asked}
         for permit in sorted(self._permits.values(), key=lambda permit: -permit.ends_at_ms):
             if permit.name in room:
                 room[permit.name] -= permit.units
@@ -258,7 +259,13 @@ class Turns:
         elif isinstance(result, Throttled):
             ahead = self.list_ahead(operation, FOREVER)
             if all(self.is_passed_over(waiter.claim) or waiter.must_step_out for waiter in ahead):
-                self.refusals.append((result, self.find_fit_ms(operation) - self._clock_ms))
+                # No permit here lasts for a day, so by its callers' clocks a period has reopened before any window.
+                own = [step for step in self.steps if step.command == execution.command]
+                version = own[0].before.version if own else versions.LATEST  # a retry is not checked
+                fit_ms = self.find_fit_ms(operation, with_periods=version < versions.COUNTERS) or self.find_fit_ms(
+                    operation
+                )
+                self.refusals.append((result, fit_ms - self._clock_ms))
 
     def _follow_event(self, event: Event, operation: Any = None) -> None:
         waiter = self.waiters.get(event.claim)
@@ -276,8 +283,8 @@ class Turns:
         elif event.kind == "marked":
             self._on_marked(event, request, waiter)
         elif event.cause == causes.MERGED:  # `ExactCounters` has checked the result
-            if event.revision == self.settled.revision:
-                self._permits = {token: Permit(*mark[:3]) for token, mark in self.settled.marks.items() if mark.units}
+            if event.revision == (settled := next(step.after for step in self.steps if step.is_settling)).revision:
+                self._permits = {token: Permit(*mark[:3]) for token, mark in settled.marks.items() if mark.units}
                 self._review_hopes()
         elif event.kind == "unmarked":
             if self._permits.pop(event.token, None) and event.cause != causes.ELAPSED:
