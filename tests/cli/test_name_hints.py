@@ -27,6 +27,13 @@ def test_commands_suggest_path_while_the_path_is_in_use(
         assert "--path" not in run(*arguments, "users//42").err
 
 
+@pytest.mark.parametrize("window", [{"per": 600}, {"every": "month"}], ids=["sliding", "quota"])
+def test_a_used_rate_limit_counts_as_a_use(window, service: str, client: lessor.Client, run: Run) -> None:
+    with client.rate_limit(("users", "42"), 5, **window):
+        pass
+    assert HINT in run("show", "users/42", "--endpoints", service).err
+
+
 def test_a_lease_above_the_path_counts_as_a_use(service: str, client: lessor.Client, run: Run) -> None:
     with client.lock("users", ttl=600):
         assert HINT in run("show", "users/42", "--endpoints", service).err
