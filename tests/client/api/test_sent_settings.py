@@ -103,6 +103,8 @@ def list_uses(kind, sample):
         uses.append("@")
     if "cancel_on_loss" in kind:
         uses = [use for use in uses if "acquire" not in use]
+    if "name function" in kind:
+        uses = [use for use in uses if use != "usage"]  # without a call, it has no name
     return [use for use in uses if use not in LOCAL_METHODS]
 
 
@@ -118,7 +120,8 @@ def list_cases():
 
 async def use_method(method):
     required = [name for name, each in inspect.signature(method).parameters.items() if each.default is each.empty]
-    result = await finish(method(*[ARGUMENTS[name] for name in required]))
+    wait = {"timeout": 0} if method.__name__ == "wait_for_leader" else {}  # nobody campaigns
+    result = await finish(method(*[ARGUMENTS[name] for name in required], **wait))
     if hasattr(result, "__exit__") or hasattr(result, "__aexit__"):
         await enter(result)
     elif method.__name__ == "acquire":
@@ -132,7 +135,8 @@ def test_every_use_of_a_pickle_is_in_the_senders_namespace(processes, api, kind,
         processes.become_sender("url")
         sample = make_samples(APIS[api])[kind]
         received = processes.send(sample(samples.make_function(APIS[api], kind)) if use == "@" else sample)
-        with suppress(lessor.recipes.NoSuchGroup, lessor.recipes.LeadershipChanged):  # responses of the service
+        responses = (lessor.recipes.NoSuchGroup, lessor.recipes.LeadershipChanged)
+        with suppress(*((lessor.AcquireTimeout,) if use == "wait_for_leader" else responses)):
             if use == "@":
                 await finish(received("key", 1, list))
             elif use == "with":
