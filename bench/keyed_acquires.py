@@ -1,94 +1,81 @@
-"""Offers HTTP acquires with an Idempotency-Key at a fixed rate, while the table of keys is past its limit.
+"""Compares HTTP acquires with and without an Idempotency-Key, in turns.
 
-    python -m bench.keyed_acquires [--rate 100] [--seconds 180] [--nodes 3] [--keys 100000]
+    python -m bench.keyed_acquires [--nodes 3] [--rounds 5] [--pairs 300] [--waiters 700] [--keys 0]
 
-The nodes and `lessor web` run in separate processes. The program fills the table with recent keys of ended leases, and
-then starts `--rate` pairs of an acquire and a release per second, whether or not earlier ones have finished.
-
-Expect no status but 201, and a table that returns to its limit once a minute. The exit code is 1 for any other status.
+The nodes and `lessor web` run in separate processes. It reports the median time of an acquire and a release by one
+caller, and the CPU time that the servers spend on each of many callers that queue for one lock and then take turns.
+`--keys` first fills the table with that many keys of ended leases.
 """
 
 import argparse
-import hashlib
 import http.client
 import json
 import statistics
 import sys
 import time
 import uuid
-from collections import Counter
+from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import closing
 from urllib.parse import urlsplit
 
 import lessor
-from lessor.core import limits
-from lessor.core.bookkeeping import RECORD_PREFIX, WEB_NAMESPACE
+from lessor.platforms.fd_limits import raise_fd_limit
 from lessor.testing.local_cluster import LocalCluster
-from lessor.web.api.key_records import KeyRecord
 
-from .web import run_web
+from .processes import cpu_s
+from .web import run_web_process
 
-CALLERS = 200
-FILL_BATCH = 50
-
-
-def fill(client: lessor.Client, count: int) -> None:
-    ended = client.acquire("ended")
-    ended.release()
-    data = KeyRecord("0" * 64, 0, time.time(), ended.token).encode()
-    with client.lock(RECORD_PREFIX) as lease:
-        for start in range(0, count, FILL_BATCH):
-            transaction = client.transaction()
-            for number in range(start, min(start + FILL_BATCH, count)):
-                transaction.write((RECORD_PREFIX, hashlib.sha256(b"%d" % number).hexdigest()), data, lease.token)
-            client.transact(transaction)
+FILLERS = 32
 
 
-def run_pair(address: str, number: int, due: float) -> tuple[int, float]:
-    """Return the status of the acquire, and how long after it was due it was answered."""
-    with closing(http.client.HTTPConnection(address, timeout=60)) as connection:
-        body = json.dumps({"name": f"job-{number}", "ttl": 30, "timeout": 10})
-        connection.request("POST", "/api/leases", body, {"Idempotency-Key": str(uuid.uuid4())})
-        response = connection.getresponse()
-        reply, latency = json.load(response), time.monotonic() - due
-        if "token" in reply:
-            connection.request("DELETE", f"/api/leases/{reply['token']}")
+def run_pairs(address: str, name: str, count: int, *, is_keyed: bool) -> list[float]:
+    """Return how many seconds each pair took."""
+    seconds = []
+    with closing(http.client.HTTPConnection(address, timeout=120)) as connection:
+        for _ in range(count):
+            began, headers = time.perf_counter(), {"Idempotency-Key": str(uuid.uuid4())} if is_keyed else {}
+            connection.request("POST", "/api/leases", json.dumps({"name": name, "ttl": 30, "timeout": 60}), headers)
+            connection.request("DELETE", f"/api/leases/{json.load(connection.getresponse())['token']}")
             connection.getresponse().read()
-        return response.status, latency
+            seconds.append(time.perf_counter() - began)
+    return seconds
 
 
-def main() -> int:
+def run_queue(cluster: LocalCluster, client: lessor.Client, address: str, waiters: int, *, is_keyed: bool) -> None:
+    with ThreadPoolExecutor(waiters) as pool:
+        with client.lock("queue"):
+            pairs = [pool.submit(run_pairs, address, "queue", 1, is_keyed=is_keyed) for _ in range(waiters)]
+            cluster.wait_until(lambda: cluster.status().responses[0].waiting == waiters, "all callers to wait")
+        for pair in pairs:
+            pair.result()
+
+
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rate", type=int, default=100)
-    parser.add_argument("--seconds", type=int, default=180)
-    parser.add_argument("--nodes", type=int, default=3)
-    parser.add_argument("--keys", type=int, default=limits.WEB_IDEMPOTENCY_KEYS_KEPT, help="stored beforehand")
+    for name, default in {"nodes": 3, "rounds": 5, "pairs": 300, "waiters": 700, "keys": 0}.items():
+        parser.add_argument(f"--{name}", type=int, default=default)
     options = parser.parse_args()
-    with (
-        LocalCluster(options.nodes) as cluster,
-        ExitStack() as stack,
-        lessor.connect(cluster.endpoints, WEB_NAMESPACE, request_timeout=60) as client,
-        ThreadPoolExecutor(CALLERS) as callers,
-    ):
+    raise_fd_limit()
+    times: defaultdict[tuple[str, bool], list[float]] = defaultdict(list)
+    with LocalCluster(options.nodes) as cluster, lessor.connect(cluster.endpoints) as client:
         cluster.start()
-        api = stack.enter_context(run_web(cluster))
-        print(f"storing {options.keys:,} keys", file=sys.stderr)
-        fill(client, options.keys)
-        print(f"offering {options.rate} pairs per second for {options.seconds} s", file=sys.stderr)
-        started, pairs = time.monotonic(), []
-        for number in range(options.rate * options.seconds):
-            due = started + number / options.rate
-            time.sleep(max(0, due - time.monotonic()))
-            pairs.append(callers.submit(run_pair, urlsplit(api).netloc, number, due))
-        statuses, latencies = zip(*[pair.result() for pair in pairs], strict=True)
-        elapsed, keys = time.monotonic() - started, len(client.registers())
-    percentiles = statistics.quantiles(latencies, n=100)
-    print(f"{len(pairs) / elapsed:.1f} pairs per second; statuses: {dict(Counter(statuses))}")
-    print(f"acquire: median {percentiles[49] * 1000:.0f} ms, 99th percentile {percentiles[98] * 1000:.0f} ms")
-    print(f"{keys:,} keys are left of {options.keys + len(pairs):,}")
-    return int(set(statuses) != {201})
+        with run_web_process(cluster) as (api, web):
+            address, servers = urlsplit(api).netloc, [web, *map(cluster.pid, cluster.running)]
+            share = options.keys // FILLERS
+            with ThreadPoolExecutor(FILLERS) as pool:
+                list(pool.map(lambda number: run_pairs(address, str(number), share, is_keyed=True), range(FILLERS)))
+            for number in range(options.rounds):
+                print(f"round {number + 1} of {options.rounds}", file=sys.stderr)
+                for is_keyed in (bool(number % 2), not number % 2):
+                    times["a pair", is_keyed] += run_pairs(address, "pair", options.pairs, is_keyed=is_keyed)
+                    used_s = sum(map(cpu_s, servers))
+                    run_queue(cluster, client, address, options.waiters, is_keyed=is_keyed)
+                    times["CPU per waiter", is_keyed].append((sum(map(cpu_s, servers)) - used_s) / options.waiters)
+    for label in ("a pair", "CPU per waiter"):
+        plain, keyed = (1000 * statistics.median(times[label, is_keyed]) for is_keyed in (False, True))
+        print(f"{label}: {plain:.2f} ms without a key, {keyed:.2f} ms with one ({keyed / plain:.2f} times)")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

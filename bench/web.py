@@ -14,6 +14,13 @@ from lessor.testing.local_cluster import LocalCluster
 @contextmanager
 def run_web(cluster: LocalCluster, environment: dict[str, str] | None = None) -> Iterator[str]:
     """Run `lessor web`, and yield the base URL of its API once it has reached the cluster."""
+    with run_web_process(cluster, environment) as (api, _):
+        yield api
+
+
+@contextmanager
+def run_web_process(cluster: LocalCluster, environment: dict[str, str] | None = None) -> Iterator[tuple[str, int]]:
+    """Like `run_web`, but also yield the process ID."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
     api = f"http://127.0.0.1:{port}/api/"
@@ -31,6 +38,6 @@ def run_web(cluster: LocalCluster, environment: dict[str, str] | None = None) ->
     with subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         try:
             cluster.wait_until(is_ready, "lessor web to respond")
-            yield api
+            yield api, process.pid
         finally:
             process.terminate()

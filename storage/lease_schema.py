@@ -19,6 +19,7 @@ REQUIRED_BY_VERSION: Final = {
     "m013_waiting": versions.POOL_WAITS,
     "m014_verifiers": versions.DEATH_REPORTS,
     "m015_clock_tokens": versions.CLOCK_TOKENS,
+    "m016_idempotency_keys": versions.IDEMPOTENCY_KEYS,
 }
 """The state version that requires each deferred migration. Below that version, a node can still be downgraded."""
 
@@ -57,6 +58,11 @@ MARK_COLUMNS: Final[dict[str, type]] = {
 }  # fmt: skip
 
 POOL_COLUMNS: Final[dict[str, type]] = {"number": int, "namespace": str, "resources": str, "owner": str}
+
+KEY_COLUMNS: Final[dict[str, type]] = {
+    "number": int, "namespace": str, "key": bytes, "fingerprint": bytes, "claim": int, "listeners": str, "token": int,
+    "ends_at_ms": int, "owner": str,
+}  # fmt: skip
 
 RENEWAL_COLUMNS: Final[dict[str, type]] = {"number": int, "ends_at_ms": int, "claims": str}
 
@@ -181,3 +187,9 @@ def m014_verifiers(db: sqlite_utils.Database) -> None:
 def m015_clock_tokens(db: sqlite_utils.Database) -> None:
     """Add the column that state version 12 requires."""
     db.table("header").add_column("tokens_may_lag", int, not_null_default=0)
+
+
+@SCHEMA.migrations()
+def m016_idempotency_keys(db: sqlite_utils.Database) -> None:
+    """Add the table that state version 13 requires."""
+    _create_table(db, "idempotency_keys", KEY_COLUMNS)

@@ -298,6 +298,9 @@ def _draw_operation(rng: Random, log: Log, client: Client) -> Any:
 
         secret = bytes([rng.randrange(3)]) * 16
         choices += [*[c.BindSession(derive_verifier(secret))] * 6, c.ReportDeaths((secret,))]
+    if VERSION >= 13:
+        keyed = c.Claim(namespace, new_claim.resources, "http", data, pick((300, 10_000)), pick((0, 100, 1_500)), True)
+        choices += [c.ClaimWithKey(bytes([rng.randrange(6)]) * 32, bytes([rng.random() < 0.1]) * 32, keyed)] * 12
     return pick(choices)
 
 

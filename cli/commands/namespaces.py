@@ -17,7 +17,7 @@ SUMMARY = "List all namespaces that were created or are in use, with their setti
 NOTES = """
 A namespace exists implicitly while it is in use. One that is created explicitly also has settings, and exists until it
 is dropped. With `lessor serve --strict-namespaces`, only explicitly created namespaces can be used. A dash means no
-limit. The namespace lessor-web, in which `lessor web` keeps its own records, is listed only if it was created.
+limit. The namespace lessor-web, in which `lessor web` 0.15.0 kept records, is listed only if it was created.
 """
 EXAMPLES = """
 lessor namespaces

@@ -34,7 +34,7 @@ lessor lock nightly-report -- sh -c 'lessor register put nightly-report done --t
 """
 LS_SUMMARY = "List registers with the version and fencing token of their last write."
 LS_NOTES = """
-The records of idempotency keys, which are under /.idempotency or in the namespace lessor-web, are listed only if
+The idempotency keys of 0.15.0, which are under /.idempotency or in the namespace lessor-web, are listed only if
 --search or --namespace names them.
 """
 LS_EXAMPLES = """

@@ -11,6 +11,7 @@ from .commands.claim_checks import ClaimChecks
 from .commands.claims import ClaimCommands
 from .commands.deaths import Deaths
 from .commands.endings import Endings
+from .commands.keyed_claims import KeyedClaims
 from .commands.mark_results import MarkResults
 from .commands.marks import MarkCommands
 from .commands.namespaces import NamespaceCommands
@@ -69,9 +70,14 @@ class Components:
         self.backlog = backlog = Backlog(context, claims, waiters, endings, sessions, namespaces)
         self.semaphores = semaphores = Semaphores(context, claims, waiters, namespaces, backlog)
         self.access = access = AccessControl(context, registers, claims, sessions, backlog)
-        self._space = SpaceChecker(context, claims, waiters.permits, pins, registers, semaphores, access, tombstones)
         checks = ClaimChecks(context, claims, namespaces, tombstones)
         self._claim_commands = ClaimCommands(context, claims, checks, waiters, endings, namespaces, tombstones)
+        self._keyed = keyed = KeyedClaims(
+            context, claims, registers.keys, waiters, endings, access, self._claim_commands
+        )
+        self._space = SpaceChecker(
+            context, claims, waiters.permits, pins, registers, semaphores, access, tombstones, keyed
+        )
         self._mark_commands = MarkCommands(
             context, claims, checks, self._claim_commands, waiters, namespaces, tombstones
         )
@@ -115,6 +121,7 @@ class Components:
             "namespaces": self.namespaces.table,
             "marks": self.marks,
             "pools": self.pools.table,
+            "idempotency_keys": self.claims.keys.table,
         }
 
     @property

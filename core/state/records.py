@@ -20,6 +20,7 @@ from ..wire.commands import (
     DEFAULT_NAMESPACE,
     Data,
     Description,
+    Digest,
     Fingerprint,
     Holder,
     Key,
@@ -157,7 +158,7 @@ class ClaimRecord:
     """A request for a lease. Its fencing token is 0 while it is waiting, and nonzero once it has been granted.
 
     Attributes:
-        session: 0 once the lease has outlived its session.
+        session: 0 once the lease has outlived its session, or if the claim has an idempotency key.
         ends_at_ms: a deadline on the lease clock, or 0 for none. For a grant, the end of its TTL or maximum hold time;
             for a waiter, its timeout.
         chain: the ID of the client thread or task that made the claim, or 0 to opt out of deadlock detection.
@@ -167,7 +168,8 @@ class ClaimRecord:
         last_session: the session that the lease has outlived; otherwise 0, as it is if that ended before state
             version 5.
         last_attach: the attachment number of that session when it ended.
-        unconfirmed: whether the grant ends with its session despite its TTL; see `Claim.confirm_above_ms`.
+        unconfirmed: whether the grant ends with its session despite its TTL; see `Claim.confirm_above_ms`. With an
+            idempotency key, it means that no request has collected the grant yet.
         mark_ms: the duration of the mark that it is to become, or 0.
         pool: the pool that it is waiting for, or 0. Its `resources` then only stand in for as many names as it wants.
         picked: whether the service chose its names, and so has to tell the client.
@@ -218,6 +220,30 @@ class ClaimRecord:
     def wants_permit(self) -> bool:
         """Whether the claim waits in a rate limit's queue, rather than in those for leases."""
         return self.mark_ms > 0 and self.resources[0].mode == COUNT
+
+    @property
+    def is_uncollected(self) -> bool:
+        """Whether the claim has an idempotency key, and no caller can know its token yet."""
+        return self.unconfirmed and not self.session
+
+
+@wire(182)
+@dataclass(slots=True)
+class KeyRecord:
+    """An idempotency key. It has either a `claim`, or the `token` of its ended lease until `ends_at_ms`.
+
+    `listeners` are the sessions in which a request is waiting for the claim.
+    """
+
+    number: int
+    namespace: Namespace
+    key: Digest
+    fingerprint: Digest
+    claim: int
+    listeners: Annotated[tuple[int, ...], MaxItems(limits.IDEMPOTENCY_LISTENERS_MAX)]
+    token: int
+    ends_at_ms: int
+    owner: KeyName
 
 
 @wire(214)
@@ -342,10 +368,12 @@ RECORD_KINDS: Final[dict[str, type]] = {
     "namespaces": NamespaceRecord,
     "marks": MarkRecord,
     "pools": PoolRecord,
+    "idempotency_keys": KeyRecord,
 }
 """Every record type except the header, keyed by table name, in snapshot order."""
 
 
 def count_snapshot_tables(version: int) -> int:
     """Return how many of `RECORD_KINDS` a snapshot has. Older releases would reject the later tables."""
-    return len(RECORD_KINDS) - (version < versions.MARKS) - (version < versions.POOL_WAITS)
+    added_in = versions.MARKS, versions.POOL_WAITS, versions.IDEMPOTENCY_KEYS
+    return len(RECORD_KINDS) - sum(version < since for since in added_in)

@@ -31,6 +31,7 @@ from .commands import (
     ClaimAny,
     ClaimPermits,
     ClaimRequest,
+    ClaimWithKey,
     ClearMarks,
     CloseSession,
     Complete,
@@ -107,6 +108,8 @@ def check_operation(operation: Operation) -> None:
             _check_claim_any(operation)
         case ClaimPermits():
             _check_claim_permits(operation)
+        case ClaimWithKey():
+            _check_claim_with_key(operation)
         case Adopt() | Validate():
             _check_number("token", operation.token)
         case Renew():
@@ -349,6 +352,19 @@ def _check_claim(claim: Claim) -> None:
         _check_mark(claim)
     if claim.any_of and (claim.wait_ms or claim.mark_ms or any(item.mode != WRITE for item in claim.resources)):
         raise BadRequest("a claim for any one of its names must be exclusive, and can neither wait nor leave a mark")
+
+
+def _check_claim_with_key(operation: ClaimWithKey) -> None:
+    for digest in (operation.key, operation.fingerprint):
+        if type(digest) is not bytes or len(digest) != limits.IDEMPOTENCY_DIGEST_BYTES:
+            raise BadRequest(f"an idempotency key and its fingerprint must be {limits.IDEMPOTENCY_DIGEST_BYTES} bytes")
+    if type(claim := operation.claim) is not Claim:
+        raise BadRequest("only a claim can have an idempotency key")
+    _check_claim(claim)
+    plain = Claim(claim.namespace, claim.resources, claim.holder, claim.data, claim.ttl_ms, claim.wait_ms, True)
+    is_special = any(resource.mode == Mode.OBSERVE or resource.count == ALL_FREE for resource in claim.resources)
+    if claim != plain or is_special or claim.wait_ms == FOREVER:
+        raise BadRequest("a claim with an idempotency key must be for a plain detached lease, and have a timeout")
 
 
 def _check_total_size(resources: tuple[Resource, ...]) -> None:

@@ -1,4 +1,4 @@
-"""bench/keyed_acquires.py fills the table of keys, and reports every status."""
+"""bench/keyed_acquires.py compares acquires with and without a key."""
 
 import subprocess
 import sys
@@ -8,10 +8,9 @@ import pytest
 pytestmark = pytest.mark.deep
 
 
-def test_reports_the_statuses_and_the_keys() -> None:
-    options = ["--rate", "5", "--seconds", "1", "--nodes", "1", "--keys", "70"]
+def test_reports_both_comparisons() -> None:
+    options = ["--rounds", "1", "--pairs", "3", "--waiters", "5", "--nodes", "1", "--keys", "70"]
     command = [sys.executable, "-m", "bench.keyed_acquires", *options]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-    assert "{201: 5}" in done.stdout
-    assert "75 keys are left of 75" in done.stdout
+    assert done.stdout.count("ms with one") == 2

@@ -35,6 +35,7 @@ from lessor.storage import lease_rows, lease_tables
 from lessor.storage.database import append_checksum
 from lessor.storage.directory import DataDirectory
 
+from ..support.idempotency import keyed
 from ..support.leases import StateDriver
 from ..support.marks import mark, once, permit
 from ..support.model.history_generator import HistoryGenerator
@@ -112,6 +113,9 @@ def test_each_migration_waits_for_its_state_version(directory: DataDirectory) ->
         assert tables._database.pending_migration == "m015_clock_tokens"
         state.header.version, state.header.tokens_may_lag = 12, True
         tables.save(state)
+        assert tables._database.pending_migration == "m016_idempotency_keys"
+        state.header.version = 13
+        tables.save(state)
         assert tables._database.pending_migration is None
     assert load(directory).snapshot() == state.snapshot()
 
@@ -188,7 +192,9 @@ def test_every_kind_of_record_is_saved_and_loaded_byte_for_byte(directory: DataD
             kinds.update(name for name, table in state.tables.items() if len(table))
             loaded = tables.load()
             assert loaded.snapshot() == state.snapshot(), f"seed {seed}"
-    assert {*kinds, "marks", "pools"} == set(RECORD_KINDS), "every record type was covered, here or in the next tests"
+    assert {*kinds, "marks", "pools", "idempotency_keys"} == set(RECORD_KINDS), (
+        "every record type was covered, here or in the next tests"
+    )
 
 
 @on_each_store
@@ -245,6 +251,21 @@ def test_an_absent_waiter_and_its_pool_survive_a_restart(directory: DataDirector
         tables.save(leases.state)
     state = load(directory)
     assert (3 in state.claims.passed_over.claims, state.snapshot()) == (True, leases.state.snapshot())
+
+
+@on_each_store
+def test_idempotency_keys_and_their_claims_survive_a_restart(directory: DataDirectory) -> None:  # P6
+    with directory.open_lease_tables() as tables:
+        leases = StateDriver(tables.load())
+        leases.lead()
+        leases.batch(Command(0, 0, 0, 0, Upgrade(versions.IDEMPOTENCY_KEYS, 77)))
+        session = leases.session()
+        ended, *_ = [leases.execute(session, keyed(key, wait_ms=900)) for key in ("ended", "uncollected", "waiting")]
+        tables.save(leases.state)
+        leases.release(session, ended.status.token)
+        tables.save(leases.state)
+    state = load(directory)
+    assert (len(state.claims.keys.table), state.snapshot()) == (3, leases.state.snapshot())
 
 
 @pytest.mark.slow

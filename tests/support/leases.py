@@ -351,6 +351,9 @@ def check_records_and_indexes(state: StateMachine) -> StateMachine:
         }
         assert (mine._by_claim, list(mine._records)) == (other._by_claim, list(other._records))
         assert (mine._non_blocking, mine.blocking_by_namespace) == (other._non_blocking, other.blocking_by_namespace)
+    keys, other_keys = state.claims.keys, restored.claims.keys
+    assert (keys.by_claim, keys._by_prefix) == (other_keys.by_claim, other_keys._by_prefix)
+    assert list(keys._ended) == list(other_keys._ended)
     assert _frozen_usage(state) == _frozen_usage(restored), "the reserves follow from the records (P1)"
     taken = state.context.size.total_bytes
     assert taken == restored.context.size.total_bytes, "the counted size follows from the records (P1)"

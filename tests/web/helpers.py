@@ -15,8 +15,8 @@ LOCK_REQUEST = '{"action": "lock", "resources": [{"type": "write", "path": ["x"]
 
 
 @contextmanager
-def run_web_process(service: str, *arguments: str) -> "Iterator[tuple[subprocess.Popen[str], str]]":
-    process = lessor_process("web", "--endpoints", service, *arguments)
+def run_web_process(service: str, *arguments: str, **settings: Any) -> "Iterator[tuple[subprocess.Popen[str], str]]":
+    process = lessor_process("web", "--endpoints", service, *arguments, **settings)
     try:
         address = read_until(process, "listening at").rpartition("http://")[2].strip()
         yield process, address

@@ -1,6 +1,5 @@
 """What an HTTP request costs the leader."""
 
-import asyncio
 import json
 import uuid
 from collections import Counter
@@ -12,18 +11,14 @@ import pytest
 import lessor
 from lessor.client.sansio.session import SessionManager
 from lessor.core import limits
-from lessor.core.bookkeeping import RECORD_PREFIX
 from lessor.core.wire import commands
-from lessor.web.api import idempotency, key_records
-from lessor.web.clients import ClientPool
 
-from ..support.tiers import mostly_deep
 from .conftest import WebClient, run_app
 from .helpers import call_api
 
 BODY = {"name": "x", "ttl": 600}
 COUNTED = (
-    *(commands.Claim, commands.Renew, commands.Release, commands.Transact, commands.Cancel),
+    *(commands.Claim, commands.ClaimWithKey, commands.Renew, commands.Release, commands.Transact, commands.Cancel),
     *(commands.Validate, commands.GetRegister, commands.Describe, commands.ListClaims),
 )
 """The other requests keep a session or a watch going, or explain a long wait, so their number depends on time."""
@@ -44,16 +39,8 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
 
 
 @pytest.fixture
-def web(service: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[WebClient]:
-    """A server that neither polls nor sweeps, and has checked its rights."""
-
-    async def skip(*_: Any) -> None:
-        pass
-
-    monkeypatch.setattr(idempotency, "POLL_INTERVAL_S", 600)
-    monkeypatch.setattr(key_records, "RIGHTS_TTL_S", 3600)
-    monkeypatch.setattr(key_records.KeyRecords, "sweep", skip)
-    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
+def web(service: str) -> Iterator[WebClient]:
+    """A server that has its session."""
     with run_app(service, "asyncio") as web:
         release(web, post(web, str(uuid.uuid4()))[1])
         yield web
@@ -78,7 +65,7 @@ def test_a_pair(web: WebClient, sent: list[Any], timeout: int) -> None:
     assert count(sent) == {"Claim": 1, "Release": 1}
     sent.clear()
     release(web, post(web, f"pair-{timeout}", timeout=timeout)[1])
-    assert count(sent) == {"Claim": 2, "Release": 1, "Transact": 2}
+    assert count(sent) == {"ClaimWithKey": 1, "Release": 1}
 
 
 def test_a_renewal_looks_up_only_a_lease_that_it_does_not_know(web: WebClient, service: str, sent: list[Any]) -> None:
@@ -92,44 +79,6 @@ def test_a_renewal_looks_up_only_a_lease_that_it_does_not_know(web: WebClient, s
             assert renewal | times == call_api(web, "GET", f"/api/leases/{renewal['token']}") | times
         release(web, own)
         foreign.release()
-
-
-@pytest.mark.deep
-@pytest.mark.parametrize(
-    "paths", mostly_deep([[["x"]], [["x"], ["x", "child"]]]), ids=["one name", "a name and its child"]
-)
-def test_only_the_first_keyed_waiter_reads_the_queue(web: WebClient, service: str, sent: list[Any], paths) -> None:
-    def wait(number: int) -> None:
-        body = {"path": paths[-1 if number else 0], "ttl": 600, "timeout": 0.01}
-        assert web.request("POST", "/api/leases", body, {"Idempotency-Key": f"{len(paths)}-{number}"})[0] == 409
-
-    with lessor.connect(service) as client:
-        client.acquire("x", ttl=600)
-        wait(0)
-        sent.clear()
-        waiters, repeats = range(1, 6), 10
-        for number in waiters:
-            wait(number)
-        first_round = len(sent)
-        for number in [*waiters] * repeats:
-            wait(number)
-        assert [one for one in sent if isinstance(one, commands.Describe) and one.path[0] == "x"] == []
-        # A waiter also looks at its twins when it is queued, and when each of its two watches starts.
-        assert len(sent) - first_round <= len(waiters) * (repeats + 5)
-
-
-def test_a_burst_checks_the_rights_once(service: str, sent: list[Any]) -> None:
-    async def read_keys() -> None:
-        clients = ClientPool(service)
-        records = key_records.KeyRecords(clients)
-        async with clients.borrow("default") as client:
-            await asyncio.gather(*[records.read(client, f"burst-{number}") for number in range(20)])
-        for sweep in records.sweeps.values():
-            sweep.cancel()
-        await clients.close()
-
-    asyncio.run(read_keys())
-    assert [getattr(one, "path", ()) for one in sent].count((RECORD_PREFIX,)) == 1
 
 
 def test_leases_with_much_data_take_more_of_the_cache(web: WebClient, sent: list[Any], monkeypatch) -> None:

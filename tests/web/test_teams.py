@@ -1,6 +1,5 @@
 """What a caller may rely on when the server's key has rights on a single namespace."""
 
-import asyncio
 import hashlib
 import json
 import time
@@ -15,11 +14,9 @@ from websockets.exceptions import ConnectionClosed
 import lessor
 from lessor.client import clock
 from lessor.core import limits
-from lessor.core.bookkeeping import WEB_NAMESPACE
 from lessor.core.gateway import rate_limit
 from lessor.transport.security.keys import make_key
-from lessor.web.api import idempotency, key_records, service, tokens
-from lessor.web.clients import ClientPool
+from lessor.web.api import service, tokens
 
 from ..cli.commands import DEAD_ENDPOINT, run_main
 from ..support.keyed import Keyed, keyed
@@ -66,7 +63,6 @@ class Team:
 
 @pytest.fixture
 def team(cluster: Keyed, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Team]:
-    monkeypatch.setattr(idempotency, "POLL_INTERVAL_S", 0.05)
     monkeypatch.setattr(service, "READY_TIMEOUT_S", 60)
     with ExitStack() as stack:
         made = Team(cluster, "team-" + hashlib.sha256(request.node.name.encode()).hexdigest()[:8], stack)
@@ -115,7 +111,7 @@ def test_a_missing_right_is_not_a_busy_lock(team: Team) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", mostly_slow(["write", "read"]))
-def test_concurrent_retries_get_one_grant_without_the_key_namespace(team: Team, mode: str) -> None:
+def test_concurrent_retries_get_one_grant_with_a_restricted_key(team: Team, mode: str) -> None:
     with ThreadPoolExecutor(4) as pool:
         responses = list(pool.map(lambda web: team.post(web, "key", mode=mode), [team.serve(), team.serve()] * 2))
     team.await_claims(1)
@@ -131,31 +127,19 @@ def test_the_whole_namespace_can_be_acquired_with_an_idempotency_key(team: Team,
 
 
 @pytest.mark.slow
-def test_keys_survive_a_change_of_rights(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(key_records, "RIGHTS_TTL_S", 0)
-    web, namespace = team.serve(), WEB_NAMESPACE
-    own = team.post(web, "own", mode="read")[1]["token"]
-    team.operator.allow_key(team.name, right="hold", namespace=namespace)
-    shared = team.post(web, "shared", mode="read")[1]["token"]
-    assert team.post(web, "own", mode="read")[1]["token"] == own
-    team.operator.allow_key(team.name, right="see", namespace=namespace)
-    team.operator.revoke_key(team.name, right="hold", namespace=namespace)
-    assert team.post(web, "shared", mode="read")[1]["token"] == shared
-    assert len(team.operator.registers()) == 1
-    # Without its record, the grant looks orphaned, but it has been reported.
-    team.operator.revoke_key(team.name, right="see", namespace=namespace)
-    monkeypatch.setattr(idempotency, "ORPHAN_AFTER_S", 0)
-    monkeypatch.setattr(idempotency, "SETTLE_TIMEOUT_S", 0.5)
-    assert team.post(web, "shared", mode="read")[0] == 504
-    assert team.operator.validate(shared)
+def test_a_key_survives_a_change_of_rights(team: Team) -> None:
+    web = team.serve()
+    token = team.post(web, "key", mode="read")[1]["token"]
+    team.operator.allow_key(team.name, right="hold", namespace=team.name, under="x")
+    team.operator.revoke_key(team.name, right="hold", namespace=team.name)
+    assert team.post(web, "key", mode="read")[1]["token"] == token
 
 
 @pytest.mark.slow
 def test_keys_in_the_namespace_expire(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0.05)
+    monkeypatch.setattr(limits, "IDEMPOTENCY_RETENTION_MS", 0)
     web = team.serve()
     team.operator.release(team.post(web, "key")[1]["token"])
-    monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_S", 0)
     until(lambda: team.post(web, "key")[0] == 201, "the key is deleted")
 
 
@@ -165,8 +149,7 @@ def test_keys_in_the_namespace_expire(team: Team, monkeypatch: pytest.MonkeyPatc
 def test_a_repeated_wait_keeps_its_place(
     team: Team, instances: int, monkeypatch: pytest.MonkeyPatch, *, granted_between: bool
 ) -> None:
-    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
-    monkeypatch.setattr(idempotency, "ORPHAN_AFTER_S", 600)
+    monkeypatch.setattr(limits, "IDEMPOTENCY_GRACE_MS", 600_000)
     servers, holder = [team.serve() for _ in range(instances)], team.operator.acquire("x")
     status, error = team.post(servers[0], "key", timeout=0.01)
     assert (status, error["code"], error["indefinite"]) == (409, "busy", True)
@@ -187,12 +170,10 @@ def test_a_repeated_wait_keeps_its_place(
 
 @pytest.mark.slow
 def test_an_abandoned_wait_does_not_block_the_name_for_its_ttl(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
+    monkeypatch.setattr(limits, "IDEMPOTENCY_GRACE_MS", 500)
     web = team.serve()
     with team.operator.lock("x"):
         assert team.post(web, "key", timeout=0.01)[0] == 409
-    until(lambda: not team.operator.describe("x")[0].waiting, "the claim is granted")
-    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 0)
     team.await_claims(0)
     assert team.post(web, "key")[0] == 201
 
@@ -254,7 +235,8 @@ def test_a_server_is_not_ready_at_its_quota_or_without_nodes(team: Team, monkeyp
         assert call_api(cut_off, "GET", "/api/ready", expected_status=504)["code"] == "unavailable"
 
 
-def test_a_stopping_server_answers_its_waiters(team: Team) -> None:
+def test_a_stopping_server_answers_its_waiters(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "IDEMPOTENCY_GRACE_MS", 1)
     with team.operator.lock("x"), ThreadPoolExecutor(2) as pool:
         with run_app(team.cluster.connect_to) as web:
             until(lambda: web.request("GET", "/api/leases")[0] == 200, "the node accepts the key")
@@ -282,84 +264,3 @@ def test_refusals_after_a_revocation_say_what_is_missing(team: Team, capfd: pyte
         assert ("`hold`" in error, "lessor keys allow" in error, "secret" in error) == (True, True, False)
     result = run_main(capfd, "watch", "--namespace", team.name, "--endpoints", team.cluster.connect_to)
     assert f"may not see the whole namespace '{team.name}'" in result.err
-
-
-@pytest.mark.parametrize("is_shared", mostly_deep([True, False]))
-@pytest.mark.slow
-def test_a_full_table_forgets_the_oldest_keys_of_ended_leases(
-    team: Team, monkeypatch: pytest.MonkeyPatch, *, is_shared: bool
-) -> None:
-    home = WEB_NAMESPACE if is_shared else team.name
-    team.operator.allow_key(team.name, right="hold", namespace=home)
-    monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0.05)
-    monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_KEPT", 10)
-    monkeypatch.setattr(key_records, "SWEEP_BATCH_SIZE", 4)
-    web, keys = team.serve(), [f"{team.name}-{number}" for number in range(30)]
-    with team.operator.lock("state") as lease:
-        lease.write(b"not a key")
-    held = team.post(web, team.name, path=["y"])[1]["token"]
-    for key in keys:
-        status, lease = team.post(web, key)
-        assert status == 201
-        team.operator.release(lease["token"])
-
-    def count_keys() -> int:
-        registers = team.operator.registers(all_namespaces=True)
-        return sum(register.namespace == home and register.name != "state" for register in registers)
-
-    until(lambda: team.post(web, keys[-1])[0] == 410 and count_keys() == 10, "the table has shrunk to its limit")
-    assert [team.post(web, key)[0] for key in keys[-3:]] == [410] * 3
-    assert team.post(web, team.name, path=["y"])[1]["token"] == held
-    assert team.post(web, keys[0])[0] == 201
-    assert team.operator.read_register("state").data == b"not a key"
-
-
-@pytest.mark.slow
-def test_a_server_keeps_the_key_of_a_lease_that_it_cannot_see(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without its record, a retry would take the reported grant for an orphan, and release it."""
-    team.operator.allow_key(team.name, right="hold", namespace=WEB_NAMESPACE)
-    web, elsewhere = team.serve(), f"{team.name}-other"
-    team.operator.allow_key(team.name, right="hold", namespace=elsewhere)
-    token = team.post(web, team.name, namespace=elsewhere)[1]["token"]
-    team.operator.revoke_key(team.name, right="hold", namespace=elsewhere)
-    monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_KEPT", 0)
-
-    async def sweep() -> None:
-        clients = ClientPool(team.cluster.connect_to)
-        await key_records.KeyRecords(clients).sweep(WEB_NAMESPACE)
-        await clients.close()
-
-    asyncio.run(sweep())
-    team.operator.allow_key(team.name, right="hold", namespace=elsewhere)
-    assert team.post(web, team.name, namespace=elsewhere)[1]["token"] == token
-
-
-@pytest.mark.parametrize("granted_between", [True, False])
-@pytest.mark.parametrize("is_shared", mostly_deep([True, False]))
-@pytest.mark.slow
-def test_a_wait_that_moves_to_another_instance_needs_no_polling(
-    team: Team, monkeypatch: pytest.MonkeyPatch, *, is_shared: bool, granted_between: bool
-) -> None:
-    team.operator.allow_key(team.name, right="hold", namespace=WEB_NAMESPACE if is_shared else team.name)
-    first, second, holder = team.serve(), team.serve(), team.operator.acquire("x")
-    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
-    monkeypatch.setattr(idempotency, "ORPHAN_AFTER_S", 600)
-    assert team.post(first, team.name, timeout=0.01)[0] == 409
-    place, looks = team.operator.describe("x")[1].claim, []
-    follow = idempotency._Attempt._follow
-
-    async def stop_polling(attempt, *args, **kwargs):
-        monkeypatch.setattr(idempotency, "POLL_INTERVAL_S", 600)
-        looks.append(attempt)
-        return await follow(attempt, *args, **kwargs)
-
-    monkeypatch.setattr(idempotency._Attempt, "_follow", stop_polling)
-    until(lambda: looks, "the first instance has stopped polling")
-    if granted_between:
-        holder.release()
-    with ThreadPoolExecutor(1) as pool:
-        retry = pool.submit(team.post, second, team.name, timeout=60)
-        until(lambda: len(set(looks)) > 1 or retry.done(), "the second instance has a claim")
-        holder.release()
-        status, lease = retry.result(timeout=50)  # a request also looks at its deadline
-    assert (status, lease["claim"]) == (201, place)

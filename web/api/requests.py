@@ -1,7 +1,6 @@
 """Parses and validates query parameters and JSON bodies. Invalid input raises a BadRequest that names the field."""
 
 import json
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -48,23 +47,21 @@ class AcquireParams:
     address: str = ""
     """The caller's. It is not part of `holder`, which must be the same for a retry from another address."""
 
-    async def acquire(
-        self, client: Client, wait_s: float | None, *extra: Resource, on_queued: Callable[[], object] | None = None
-    ) -> Lease:
-        """Acquire a detached lease, which anyone who knows its token can renew or release."""
-        options: AcquireOptions[Lease] = parse_acquire_options(
-            [*self.resources, *extra],
+    def to_options(self) -> AcquireOptions[Lease]:
+        """Ask for a detached lease, which anyone who knows its token can renew or release."""
+        return parse_acquire_options(
+            self.resources,
             self.ttl,
-            wait_s,
+            self.timeout,
             data=self.data,
             holder=format_http_holder(self.address) if self.holder is None else self.holder,
             detached=True,
             auto_renew=False,
             allow_async=True,
         )
-        wait = Wait()
-        wait.on_queued = on_queued
-        lease = await client._claim(options, on_acquired=None, wait=wait, required=True)  # noqa: SLF001 - for `wait`
+
+    async def acquire(self, client: Client) -> Lease:
+        lease = await client._claim(self.to_options(), on_acquired=None, wait=Wait(), required=True)  # noqa: SLF001
         assert lease is not None, "a denial raises"
         return lease
 

@@ -14,11 +14,12 @@ from ...client.aio.inspector import Inspector
 from ...client.clock import DRIFT_MARGIN, now_ms
 from ...client.durations import ttl_to_milliseconds
 from ...client.errors import LessorError, NotHeldError, expect
+from ...client.views import build_lease_view
 from ...core import limits
 from ...core.wire.commands import Renew
 from ...core.wire.inspection import ReadTimeline, Scope
 from ...core.wire.reasons import format_cause
-from ...core.wire.results import Renewed
+from ...core.wire.results import ClaimInfo, Renewed
 from ..clients import ClientPool
 from ..errors import LeaseEnded
 from .cache import Json
@@ -51,6 +52,14 @@ class LeasesByToken:
     def report_grant(self, lease: Lease, ttl: float, received_ms: int) -> Json:
         times = _split_deadline(now_ms() + lease.remaining() * 1000, received_ms)
         return self._remember(serialize_grant(lease, ttl)) | times
+
+    def report_keyed_grant(self, client: Client, grant: ClaimInfo, received_ms: int) -> Json:
+        """Return nothing if the response has taken so long that the lease must be renewed first."""
+        anchor = client._connection.protocol.anchor  # noqa: SLF001 - Client does not expose its clock
+        if (deadline_ms := anchor.safe_until_ms(grant.expires_at_ms)) - now_ms() < grant.ttl_ms / 2:
+            return {}
+        description = serialize_lease(build_lease_view(grant, grant.since_ms, deadline_ms))
+        return self._remember(description) | _split_deadline(deadline_ms, received_ms)
 
     async def describe(self, token: int) -> Json:
         async with self.explain_end(token):

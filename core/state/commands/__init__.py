@@ -7,6 +7,7 @@ command that changes one table and wakes nobody, such as writing a register, is 
   room. `access.py` also has the commands that change those rights.
 - `claims.py` requests, cancels, renews, adopts and amends a claim. `pools.py` requests any of several names.
   `claim_checks.py` refuses a claim that is invalid, or exceeds a quota.
+- `keyed_claims.py` makes one claim for all the requests that have the same idempotency key.
 - `marks.py` sets and clears marks, and `mark_results.py` adds the result of `once` to its mark.
 - `semaphores.py` creates, resizes and deletes semaphores, and `transactions.py` runs several commands atomically.
 - `releases.py` releases, completes or breaks a lease, and `namespaces.py` drops a namespace.

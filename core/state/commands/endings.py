@@ -132,6 +132,11 @@ class Endings:
             self._expire(claim, causes.HELD_TOO_LONG if reached_max_hold else "")
 
     def _expire(self, lease: ClaimRecord, cause: str) -> None:
+        if lease.is_uncollected:  # no work has run under it, so it needs no lock delay
+            self._claims.keys.follows_lapse = True
+            self.end(lease, "released")
+            self._claims.keys.follows_lapse = False
+            return
         # Suspect the session first, or the freed name could go to the next claim of the same dead client.
         self._sessions.suspect(lease.session)
         self.end(lease, "expired", cause, notify=True)

@@ -17,6 +17,7 @@ from ...wire.commands import (
     ClaimAny,
     ClaimPermits,
     ClaimRequest,
+    ClaimWithKey,
     Complete,
     CompleteLate,
     CreateNamespace,
@@ -31,7 +32,7 @@ from ...wire.traits import TRAITS
 from ..context import Context, failed
 from ..quotas.reserves import LEASES, rank_operation
 from ..quotas.size import record_bytes
-from ..records import ClaimRecord, PinRecord, PoolRecord, RegisterRecord, SemaphoreRecord
+from ..records import ClaimRecord, KeyRecord, PinRecord, PoolRecord, RegisterRecord, SemaphoreRecord
 from ..tables.claims import Claims
 from ..tables.pins import Pins
 from ..tables.pools import choose_stand_ins
@@ -39,6 +40,7 @@ from ..tables.registers import Registers
 from ..tables.tombstones import Tombstones
 from ..waiters.permits import PermitWaiters
 from .access import AccessControl
+from .keyed_claims import KeyedClaims
 from .semaphores import Semaphores
 
 
@@ -53,6 +55,7 @@ class SpaceChecker:
         semaphores: Semaphores,
         access: AccessControl,
         tombstones: Tombstones,
+        keyed: KeyedClaims,
     ) -> None:
         self._context = context
         self._claims = claims
@@ -62,6 +65,7 @@ class SpaceChecker:
         self._semaphores = semaphores
         self._access = access
         self._tombstones = tombstones
+        self._keyed = keyed
 
     def check_when_full(self, operation: object) -> Failed | None:
         """Return a refusal if the operation would grow a state that is already full.
@@ -117,6 +121,9 @@ class SpaceChecker:
                 size = record_bytes(ClaimRecord(0, namespace, largest, holder, data, 0, False, 0, 0, 0, 0, owner=owner))
                 adds_pool = operation.wait_ms and self._claims.pools.find(namespace, names) is None
                 return size + (record_bytes(PoolRecord(0, namespace, names, owner)) if adds_pool else 0)
+            case ClaimWithKey(key, fingerprint, claim):
+                size = record_bytes(KeyRecord(0, claim.namespace, key, fingerprint, 0, (), 0, 0, owner))
+                return size + self._estimate_growth(claim) if self._keyed.may_add(operation) else 0
             case Amend(number, replace_data=True, data=data) if number in self._claims.by_number:
                 return len(data) - len(self._claims.by_number[number].data)
             case PutRegister(namespace, path, _, _, data):

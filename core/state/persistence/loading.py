@@ -19,7 +19,7 @@ def load_records(state: Components, rows: Sequence[list[Any]]) -> Steps[None]:
     header = state.header
     all_rows = [*rows, *([] for _ in range(len(RECORD_KINDS) - len(rows)))]
     checked = yield from check_records(header, *all_rows)
-    sessions, claims, tombstones, semaphores, pins, registers, namespaces, marks, pools = checked
+    sessions, claims, tombstones, semaphores, pins, registers, namespaces, marks, pools, keys = checked
     yield from in_batches(marks, state.marks.insert)
     for record in pools:
         state.pools.table.put(key_of(record), record)
@@ -38,6 +38,10 @@ def load_records(state: Components, rows: Sequence[list[Any]]) -> Steps[None]:
         yield 1
     for record in registers:
         state.registers.table.put((record.namespace, record.path), record)
+        yield 1
+    state.registers.keys.restore(registers)
+    for record in keys:
+        state.claims.keys.insert(record)
         yield 1
     state.access.restore()
     yield from _restore_claims(state, claims, tombstones)

@@ -25,6 +25,7 @@ from ..containers.steps import Steps, in_batches
 from ..records import (
     RECORD_KINDS,
     ClaimRecord,
+    KeyRecord,
     MarkRecord,
     PoolRecord,
     SemaphoreRecord,
@@ -50,10 +51,10 @@ def check_records(header: StateHeader, *rows: list[Any]) -> Steps[list[list[Any]
     # Nodes write their records in order, so sorting them is one quick pass.
     sessions = sorted(rows[0], key=attrgetter("session"))
     claims = sorted(rows[1], key=attrgetter("claim"))
-    tombstones, semaphores, pins, registers, namespaces, pools = others = [
-        sorted(records, key=attrgetter("number")) for records in (*rows[2:-2], rows[-1])
+    tombstones, semaphores, pins, registers, namespaces, pools, keys = others = [
+        sorted(records, key=attrgetter("number")) for records in (*rows[2:-3], *rows[-2:])
     ]
-    marks = sorted(rows[-2], key=attrgetter("token"))
+    marks = sorted(rows[-3], key=attrgetter("token"))
     yield from _check_sessions(header, sessions)
     yield from _check_numbers([claims, tombstones], "claim", header.last_claim, "a claim number")
     grants = [list(filter(attrgetter("token"), records)) for records in (claims, tombstones)]
@@ -79,7 +80,29 @@ def check_records(header: StateHeader, *rows: list[Any]) -> Steps[list[list[Any]
     _require(header.start_revision <= header.revision, "the first revision is out of range")
     _require(header.version >= versions.CLOCK_TOKENS or not header.tokens_may_lag, "this state version raises no token")
     yield from _check_pools(header, pools, list(filter(attrgetter("pool"), claims)))
-    return [sessions, claims, *others[:-1], marks, pools]
+    yield from _check_keys(header, keys, claims)
+    return [sessions, claims, *others[:-2], marks, pools, keys]
+
+
+def _check_keys(header: StateHeader, keys: list[KeyRecord], claims: list[ClaimRecord]) -> Steps[None]:
+    _require(not keys or header.version >= versions.IDEMPOTENCY_KEYS, "this state version has no idempotency keys")
+    live: dict[int, None] = {}
+    for key in keys:
+        is_valid = bool(key.claim) != bool(key.token) and key.claim not in live
+        _require(is_valid, f"idempotency key {key.number} must have either a token or a claim of its own")
+        if key.claim:
+            live[key.claim] = None
+        yield 1
+    for claim in claims:
+        is_waiting_alone = not (claim.token or claim.session)
+        if claim.claim in live:
+            del live[claim.claim]
+            is_valid = not (claim.pool or claim.mark_ms or claim.is_observer) and claim.ttl_ms > 0
+            _require(is_valid and (claim.token > 0 or claim.is_uncollected), f"claim {claim.claim} cannot have a key")
+        else:
+            _require(not (is_waiting_alone or claim.is_uncollected), f"claim {claim.claim} lacks its session")
+        yield 1
+    _require(not live, "an idempotency key belongs to an unknown claim")
 
 
 def _check_pools(header: StateHeader, pools: list[PoolRecord], waiters: list[ClaimRecord]) -> Steps[None]:
@@ -146,7 +169,6 @@ def _check_claim(header: StateHeader, claim: ClaimRecord, sessions: dict[int, No
     _require(bool(claim.resources), f"claim {number} has no resources")
     _require(_all_unique([resource.path for resource in claim.resources]), f"claim {number} has a duplicate path")
     _require(not claim.session or claim.session in sessions, f"claim {number} belongs to an unknown session")
-    _require(bool(claim.token or claim.session), f"claim {number} is waiting without a session")
     _require(bool(claim.session or claim.ends_at_ms), f"claim {number} has neither a session nor a deadline")
     _require(bool(claim.ttl_ms or not (claim.session and claim.detached)), f"claim {number} is detached without a TTL")
     _require(not (claim.verifier and claim.session), f"claim {number} has both a session and a verifier")

@@ -13,9 +13,10 @@ from typing import Any, Final
 
 from ... import limits
 from ...wire.codec import encode
-from ...wire.results import ClaimStatus, Denied, Done, Failed, NotHeld, Released, Renewed, Result
+from ...wire.results import ClaimStatus, Denied, Done, Failed, KeyedClaim, NotHeld, Released, Renewed, Result
 from ..records import (
     ClaimRecord,
+    KeyRecord,
     MarkRecord,
     NamespaceRecord,
     PinRecord,
@@ -99,6 +100,8 @@ def record_bytes(record: Any) -> int:
         return size + _str_bytes(record.holder) + _str_bytes(record.why) + _optional_str_bytes(record.cause)
     if kind is PoolRecord:
         return size + sum(FRAME_BYTES + path_bytes(resource.path) for resource in record.resources)
+    if kind is KeyRecord:
+        return size + len(record.key) + len(record.fingerprint)
     if kind is SessionRecord:
         return size + _str_bytes(record.description)
     if kind is SemaphoreRecord or kind is RegisterRecord:
@@ -115,6 +118,8 @@ def reply_bytes(result: Result) -> int:
         if result.paths:
             return _STATUS_BYTES + sum(FRAME_BYTES + path_bytes(path) for path in result.paths)
         return _STATUS_BYTES
+    if type(result) is KeyedClaim:
+        return reply_bytes(result.status) + FRAME_BYTES + _str_bytes(result.holder)
     fixed = _FIXED_BYTES.get(type(result))
     if (
         fixed is None

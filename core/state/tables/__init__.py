@@ -10,6 +10,7 @@ a stored claim, call a method of `Claims`. `table.py` does this bookkeeping for 
   unfinished job is about to end.
 - `sessions.py` has the sessions, and the cached responses that make retries safe. `verifier_index.py` finds the
   sessions and leases that the death of one client ends.
+- `idempotency_keys.py` ties the keys of HTTP requests to their claims. `key_registers.py` has those that 0.15.0 stored.
 - `pools.py` has the lists of names that waiters choose from, and `pool_index.py` has their queues.
 - `marks/` has the marks of `once`, jobs and rate limits.
 - `tombstones.py` has the leases that expired or were broken.

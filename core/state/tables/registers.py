@@ -14,6 +14,7 @@ from ...wire.results import NOT_COVERED, TOO_MANY, Done, Purged, Register, Resul
 from ..context import Context, Key, failed
 from ..records import ClaimRecord, RegisterRecord
 from .claims import Claims
+from .key_registers import KeyRegisters
 from .table import Table
 
 
@@ -22,6 +23,7 @@ class Registers:
 
     def __init__(self, context: Context, claims: Claims) -> None:
         self.table: Table[RegisterRecord] = Table(context.size)
+        self.keys = KeyRegisters(context, self.table, claims)
         self._context = context
         self._claims = claims
 
@@ -53,6 +55,8 @@ class Registers:
         version = self.version(namespace, path)
         if operation.version not in (ANY_VERSION, version):
             return VersionMismatch(version)
+        if isinstance(operation, PutRegister) and self.keys.is_superseded(namespace, path):
+            return VersionMismatch(version)
         if not version and isinstance(operation, PutRegister) and len(self.table) + pending >= limits.REGISTERS_MAX:
             return failed(TOO_MANY, "registers", limits.REGISTERS_MAX)
         return None
@@ -70,6 +74,7 @@ class Registers:
         record.version = self._context.header.revision
         record.token, record.data, record.owner = operation.token, operation.data, self._context.data_owner
         self.table.put(key, record)
+        self.keys.on_written(record)
         return Register(record.version, record.token, b"")
 
     def erase(self, operation: EraseRegister) -> Result:

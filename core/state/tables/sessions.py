@@ -238,11 +238,13 @@ class Sessions:
         self.changed[record.session] = None
 
     def add_waiter(self, claim: ClaimRecord) -> None:
-        self.by_number[claim.session].waiters[claim.claim] = claim
+        if claim.session:
+            self.by_number[claim.session].waiters[claim.claim] = claim
 
     def remove_waiter(self, claim: ClaimRecord) -> None:
-        del self.by_number[claim.session].waiters[claim.claim]
-        self.passed_over.claims.pop(claim.claim, None)
+        if claim.session:
+            del self.by_number[claim.session].waiters[claim.claim]
+            self.passed_over.claims.pop(claim.claim, None)
 
     # --- keepalives --------------------------------------------------------------------------------------------------
 

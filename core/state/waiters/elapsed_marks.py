@@ -8,7 +8,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ...wire import causes
-from ...wire.commands import Break, Claim, ClaimAny, ClaimPermits, CompleteLate, PathIsFree, Pin, Release, Transact
+from ...wire.commands import (
+    Break,
+    Claim,
+    ClaimAny,
+    ClaimPermits,
+    ClaimWithKey,
+    CompleteLate,
+    PathIsFree,
+    Pin,
+    Release,
+    Transact,
+)
 from ...wire.resources import Resource
 from ...wire.results import Details, Failed
 from ..context import Context
@@ -32,6 +43,8 @@ class ElapsedMarks:
         match operation:
             case Claim(namespace, resources) | ClaimAny(namespace, resources) | ClaimPermits(namespace, resources):
                 self._scheduler.end_elapsed_marks(namespace, resources, self._context.clock_ms)
+            case ClaimWithKey(_, _, claim):
+                self._clear_names(claim)
             case PathIsFree(namespace, path) | Pin(namespace, path) | CompleteLate(namespace, path):
                 self._scheduler.end_elapsed_marks(namespace, (Resource(path),), self._context.clock_ms)
             case Release(token) | Break(token):

@@ -8,11 +8,11 @@ import pytest
 from lessor.core import limits
 from lessor.core.wire import causes, versions
 from lessor.core.wire.commands import Check, Command, Step, Transact
-from lessor.core.wire.results import Result
+from lessor.core.wire.results import KeyUsed, Result
 
 from ...support.seeds import derive_seed
 from ...support.wire_values import shapes
-from ..support.command_runs import run_commands, run_every_version, run_marks, run_permits
+from ..support.command_runs import run_commands, run_every_version, run_keyed, run_marks, run_permits
 from ..support.queue_runs import run_queues, run_waiters
 
 EXTRA_RUNS_MAX = 40
@@ -23,7 +23,7 @@ def test_every_command_succeeds_and_none_raises() -> None:
     missing = {*shapes(Command)["operation"].kind, *product([Transact], get_args(Check | Step)), *get_args(Result)}
     seed = derive_seed("every command")
     missing -= run_every_version(seed).keys()
-    missing -= run_marks(seed).keys()
+    missing -= run_marks(seed).keys() | run_keyed(seed).keys()
     for extra in range(1, EXTRA_RUNS_MAX):  # so that the verdict on a rare success does not depend on the seed
         if missing:
             missing -= run_commands(
@@ -68,6 +68,11 @@ def test_the_counters_of_quotas_keep_every_unit(runs: int, monkeypatch: pytest.M
     for seed in seeds:
         run_queues(seed)
     assert sum(run_permits(seed)["unmarked", causes.MERGED] for seed in seeds)
+
+
+@pytest.mark.parametrize("runs", [pytest.param(2, marks=pytest.mark.slow), pytest.param(20, marks=pytest.mark.deep)])
+def test_an_idempotency_key_has_one_holder_on_every_replica(runs: int) -> None:
+    assert sum(run_keyed(derive_seed(f"{runs} runs with keys") + run)[KeyUsed] for run in range(runs))
 
 
 @pytest.mark.parametrize("runs", [pytest.param(2, marks=pytest.mark.slow), pytest.param(20, marks=pytest.mark.deep)])

@@ -32,6 +32,7 @@ from lessor.core.wire.results import (
     Denied,
     Done,
     Failed,
+    KeyedClaim,
     NotHeld,
     Purged,
     RenewedMany,
@@ -101,6 +102,7 @@ class CheckedNode:
         self._tables = directory.open_lease_tables()
         self._commands: dict[int, Command] = {}  # chosen, by tag
         self._requests: set[tuple[int, int]] = set()  # sessions and numbers
+        self._tokens: dict[tuple[str, bytes], int] = {}  # the last that was reported for each idempotency key
         self._follower = StateMachine()
         self._saved = SavedRows(self._follower)
         self._boot(self._tables.load())
@@ -200,6 +202,10 @@ class CheckedNode:
             request, operation = (command.session, command.number), command.operation
             is_new = not command.session or request not in self._requests
             self._requests.add(request)
+            if is_new and isinstance(result, KeyedClaim) and result.status.token:
+                place = operation.claim.namespace, operation.key
+                assert self._tokens.get(place) not in self.state.claims.by_token, "a key has two holders (P6)"
+                self._tokens[place] = result.status.token
             if is_new and has_succeeded(operation, result):
                 parts = (*operation.checks, *operation.steps) if isinstance(operation, Transact) else ()
                 self.seen.update([type(operation), *((Transact, type(part)) for part in parts)])

@@ -49,6 +49,7 @@ from lessor.storage.directory import DataDirectory, Identity
 
 from ...support.old_logs import downgrade, required_version
 from .checked_node import CheckedNode
+from .keyed_operations import draw_keyed_operation
 from .mark_operations import draw_mark_operation
 from .odd_operations import KEY_NAMES, OPERATIONS, PATHS, POOLS, RESOURCE_KINDS, OddOperations
 from .permit_operations import draw_permit_operation
@@ -67,7 +68,8 @@ SMALL_LIMITS = {
     "STALE_ENTRIES_MIN": 0, "MARKS_MAX": 6, "CLEAR_MARKS_MAX": 2, "PERMITS_SCANNED_MAX": 1,
     "TIMELINE_CLAIMS_MAX": 2, "TIMELINE_INTERVALS_MAX": 4, "TIMELINE_MARKERS_MAX": 1, "TIMELINE_SIBLING_LANES_MAX": 1,
     "TOMBSTONES_MAX": 2, "TOMBSTONE_RETENTION_MS": 2_000, "WAITERS_COUNTED_MAX": 2, "LOOKUPS_PER_WORK": 1,
-    "ABSENCE_GRACE_MS": 1, "POOL_DEADLOCK_SEARCH_MAX": 6, "POOL_NAMES_SHOWN": 1,
+    "IDEMPOTENCY_GRACE_MS": 300, "IDEMPOTENCY_RETENTION_MS": 1_000, "IDEMPOTENCY_KEYS_MAX": 3,
+    "IDEMPOTENCY_LISTENERS_MAX": 1, "ABSENCE_GRACE_MS": 1, "POOL_DEADLOCK_SEARCH_MAX": 6, "POOL_NAMES_SHOWN": 1,
 }  # fmt: skip
 """Values that a short run can reach. Each run uses some of them."""
 
@@ -105,11 +107,19 @@ class Client:
 
 
 def run_commands(
-    seed: int, version: int, *, has_keys: bool, steps: int, mark_share: float = 0, permit_share: float = 0
+    seed: int,
+    version: int,
+    *,
+    has_keys: bool,
+    steps: int,
+    mark_share: float = 0,
+    permit_share: float = 0,
+    keyed_share: float = 0,
 ) -> Counter[Any]:
     """Start at a state version, and raise at the first fault. Return `CheckedNode.seen`.
 
-    `mark_share` of the operations concern the marks of a few names, and `permit_share` a few rate limits.
+    `mark_share` of the operations concern the marks of a few names, and `permit_share` a few rate limits, and
+    `keyed_share` a few idempotency keys.
     """
     rng = Random(f"{seed} {version} {has_keys}")
     share = rng.choice((0, 0.15, 0.4))
@@ -122,12 +132,12 @@ def run_commands(
         stack.enter_context(mock.patch.object(versions, "BASELINE", versions.FIRST))  # to write logs under old rules
         path = Path(stack.enter_context(TemporaryDirectory()))
         directory = stack.enter_context(DataDirectory(path, Identity("test", 1, (1,))))
-        run = _Run(rng, directory, mark_share, permit_share, has_keys=has_keys)
+        run = _Run(rng, directory, mark_share, permit_share, keyed_share, has_keys=has_keys)
         stack.enter_context(closing(run.node))
         try:
             run.run(version, steps)
         except Exception as error:
-            options = f"{has_keys=}, {steps=}, {mark_share=}, {permit_share=}"
+            options = f"{has_keys=}, {steps=}, {mark_share=}, {permit_share=}, {keyed_share=}"
             error.add_note(f"in run_commands({seed}, {version}, {options}), with {patched}")
             error.add_note("\n".join(["the last requests:", *(f"{request!r:.500}" for request in run.recent)]))
             raise
@@ -154,14 +164,27 @@ def run_permits(seed: int) -> Counter[Any]:
     return run_commands(seed, versions.LATEST, has_keys=seed % 2 == 1, steps=400, permit_share=0.9)
 
 
+def run_keyed(seed: int) -> Counter[Any]:
+    """Like `run_marks`, with idempotency keys."""
+    return run_commands(seed, versions.LATEST, has_keys=seed % 2 == 1, steps=400, keyed_share=0.7)
+
+
 class _Run:
     def __init__(
-        self, rng: Random, directory: DataDirectory, mark_share: float, permit_share: float, *, has_keys: bool
+        self,
+        rng: Random,
+        directory: DataDirectory,
+        mark_share: float,
+        permit_share: float,
+        keyed_share: float,
+        *,
+        has_keys: bool,
     ) -> None:
         self.recent: deque[Request] = deque(maxlen=5)
         self._rng = rng
         self._mark_share = mark_share
         self._permit_share = permit_share
+        self._keyed_share = keyed_share
         self._operations = OddOperations(rng)
         self._pending: dict[tuple[bytes, int], tuple[Client, Request]] = {}
         key_names = ("admin", *KEY_NAMES, KEY_NAMES[0]) if has_keys else ("",) * CLIENT_COUNT
@@ -214,6 +237,8 @@ class _Run:
             self._send(client, rng.choice(client.sent).operation)
         elif self._permit_share and rng.random() < self._permit_share:
             self._send(client, draw_permit_operation(rng, state, client.session))
+        elif self._keyed_share and rng.random() < self._keyed_share:
+            self._send(client, draw_keyed_operation(rng, state))
         elif rng.random() < self._mark_share:
             self._send(client, draw_mark_operation(rng, state))
         else:

@@ -197,6 +197,10 @@ orphaned unresponsive_since_ms windows_ms queues verifier
 176 ClaimPermits namespace resources holder wait_ms windows_ms
 177 AdjustPermit namespace path token units
 178 PermitInfo token units_used reset_after_ms
+179 ClaimWithKey key fingerprint claim
+180 KeyedClaim status holder
+181 KeyUsed token
+182 KeyRecord number namespace key fingerprint claim listeners token ends_at_ms owner
 185 FetchBackup number slot offset
 186 BackupChunk number slot offset total data
 190 Grant right namespace path

@@ -33,7 +33,7 @@ FORMATS = {
     10: {176: 5, 177: 4, 202: 6, 203: 6, 204: 4, 212: 11},
     11: {248: 1, 249: 1},
     12: {219: 4, 251: 4, 252: 3, 254: 1},
-    13: {},
+    13: {179: 3},
 }  # fmt: skip
 """The codes that each state version added or extended, with their field counts. A released version never changes."""
 
@@ -94,6 +94,7 @@ def test_a_write_that_refers_to_a_lease_acts_for_its_holder() -> None:  # P3
     }
     exempt = {c.Break, c.Unblock, c.Adopt, c.Cancel}  # meant for others' leases, or only for the lease's session
     exempt.add(c.AdjustPermit)  # its token can only be that of a permit
+    exempt.add(c.ClaimWithKey)  # its claim is a request, not a number
     for_holders = {kind for kind, traits in TRAITS.items() if traits.holder}
     assert on_leases - exempt == for_holders == {c.RenewMany, *get_args(c.HolderOperation)}
 

@@ -57,6 +57,7 @@ OPERATIONS: list[tuple[Any, Right | None]] = [
         ),
         HOLD,
     ),
+    (c.ClaimWithKey(bytes(32), bytes(32), c.Claim("n", claim("x").resources, "h", b"", 1000, 0, True)), HOLD),
     (c.AdjustPermit(*AT, 1, 0), HOLD),
     (c.Complete(1, 0, 0, "", b"", b"x"), HOLD),
     (c.CompleteLate(*AT, "h", 1000, b"", b"x"), HOLD),

@@ -325,7 +325,7 @@ def test_an_invalid_request_is_refused(operation):
 def test_an_inconsistent_mark_is_not_loaded(service, change):  # P11
     for operation in (claim("held"), mark("a"), mark("b")):
         service.run(operation)
-    *rows, (first, second), _ = [table.records() for table in service.state.tables.values()]
+    *rows, (first, second), _, _ = [table.records() for table in service.state.tables.values()]
     with pytest.raises(Malformed):
         StateMachine.from_records(service.state.header, *rows, [first, replace(second, **change)])
 

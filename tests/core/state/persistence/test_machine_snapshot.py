@@ -198,7 +198,7 @@ def populated_state() -> StateMachine:
     leases.describe("x")
     leases.advance(600)
     assert (leases.state.sessions, leases.state.held, leases.state.waiting) == (2, 6, 4)
-    assert all(to_primitives(leases.state)[:-2]), "a record of each kind but marks and pools"
+    assert all(to_primitives(leases.state)[:-3]), "a record of each kind but marks, pools and keys"
     return leases.state
 
 

@@ -20,7 +20,7 @@ def load_with_last_mark(**changes):
     leases.batch(Command(0, 0, 0, 0, Upgrade(versions.MARKS, 77)))
     for claim in (once("held"), mark("done"), permit("api", limit=2), permit("api", limit=2), mark("last")):
         leases.execute(session, claim)
-    *others, marks, _ = [table.records() for table in leases.state.tables.values()]
+    *others, marks, _, _ = [table.records() for table in leases.state.tables.values()]
     return StateMachine.from_records(leases.state.header, *others, [*marks[:-1], replace(marks[-1], **changes)])
 
 

@@ -1,0 +1,106 @@
+"""The table of idempotency keys, which follows their claims. `commands/keyed_claims.py` has the rules."""
+
+from ... import limits
+from ...wire.codec import INT_MAX
+from ...wire.results import ClaimStatus
+from ..containers.sorted_set import SortedSet
+from ..context import Context
+from ..records import ClaimRecord, KeyRecord
+from .sessions import Sessions
+from .table import Table
+
+PREFIX_BYTES = 16
+"""Keys are indexed by this much of their hash, which is all that the paths of some `key_registers` have."""
+
+
+class IdempotencyKeys:
+    def __init__(self, context: Context, sessions: Sessions) -> None:
+        self.table: Table[KeyRecord] = Table(context.size)
+        self.by_claim: dict[int, KeyRecord] = {}
+        self.follows_lapse = False
+        """Whether the claims that are now being granted were blocked by a grant that nobody collected."""
+        self._context = context
+        self._sessions = sessions
+        self._by_prefix: dict[bytes, tuple[KeyRecord, ...]] = {}
+        self._ended = SortedSet()
+
+    def find_all(self, key: bytes) -> tuple[KeyRecord, ...]:
+        """Return a key's records, oldest first. Clients that cannot see each other's namespaces each have their own."""
+        return self._by_prefix.get(key[:PREFIX_BYTES], ())
+
+    def insert(self, record: KeyRecord) -> None:
+        self.table.put(record.number, record)
+        self._by_prefix[record.key[:PREFIX_BYTES]] = (*self.find_all(record.key), record)
+        if record.claim:
+            self.by_claim[record.claim] = record
+        else:
+            self._ended.update([_order_of(record)])
+
+    def forget_old(self) -> None:
+        """Drop the keys that are past their retention, and the oldest of a full table, while the budget lasts."""
+        context = self._context
+        while context.budget > 0 and (first := self._ended.first()) is not None:
+            if first >> 64 > context.clock_ms and len(self.table) <= limits.IDEMPOTENCY_KEYS_MAX:
+                return
+            self._ended.discard(first)
+            self._drop(first & INT_MAX)
+            context.budget -= 1
+
+    def on_ended(self, claim: ClaimRecord) -> None:
+        """Keep the key of a lease that a caller may know. Any other claim does not use up its key."""
+        record = self.by_claim.pop(claim.claim)
+        if claim.is_uncollected:
+            self.notify(record, ClaimStatus.gone(claim.claim))
+            self._drop(record.number)
+        else:
+            retire(record, claim, self._context.clock_ms)
+            self.table.put(record.number, record)
+            self._ended.update([_order_of(record)])
+
+    def _drop(self, number: int) -> None:
+        record = self.table.drop(number)
+        prefix = record.key[:PREFIX_BYTES]
+        if others := tuple([other for other in self._by_prefix.pop(prefix) if other is not record]):
+            self._by_prefix[prefix] = others
+
+    # --- requests that are waiting -----------------------------------------------------------------------------------
+
+    def set_listeners(self, record: KeyRecord, sessions: tuple[int, ...]) -> None:
+        record.listeners = tuple(dict.fromkeys(sessions))[-limits.IDEMPOTENCY_LISTENERS_MAX :]
+        self.table.put(record.number, record)
+
+    def is_listening(self, session: int, claim: int) -> bool:
+        return claim in self.by_claim and session in self.by_claim[claim].listeners
+
+    def is_awaited(self, record: KeyRecord) -> bool:
+        """Return whether a request is waiting for a key's claim, in a client that seems to be alive."""
+        sessions = self._sessions
+        return any(number in sessions.by_number and number not in sessions.unresponsive for number in record.listeners)
+
+    def notify(self, record: KeyRecord, status: ClaimStatus) -> None:
+        for session in record.listeners:
+            self._context.notify(session, status)
+
+    def can_notify_of_grant(self, waiter: ClaimRecord) -> bool:
+        """Return whether a notice may report the grant that a waiter is about to get, so that nobody collects it."""
+        is_moderate = limits.IDEMPOTENCY_NOTICE_TTL_MS_MIN <= waiter.ttl_ms <= limits.IDEMPOTENCY_NOTICE_TTL_MS_MAX
+        return is_moderate and self.is_awaited(self.by_claim[waiter.claim])
+
+    def find_lapse_ms(self, waiter: ClaimRecord) -> int:
+        """Return until when a request can collect the grant that a waiter is about to get."""
+        clock_ms = self._context.clock_ms
+        # Without this, callers that use a new key for each short wait would always be behind their own abandoned
+        # claims, and none of them would ever get the lock.
+        if self.follows_lapse and not self.is_awaited(self.by_claim[waiter.claim]):
+            return clock_ms
+        return max(clock_ms, min(waiter.ends_at_ms, clock_ms + limits.IDEMPOTENCY_GRACE_MS))
+
+
+def retire(record: KeyRecord, lease: ClaimRecord, clock_ms: int) -> None:
+    """Make a key's record stand for a lease that has ended."""
+    record.claim, record.listeners, record.token = 0, (), lease.token
+    record.ends_at_ms = max(clock_ms, lease.since_ms + limits.IDEMPOTENCY_RETENTION_MS)
+
+
+def _order_of(record: KeyRecord) -> int:
+    return record.ends_at_ms << 64 | record.number
