@@ -38,7 +38,7 @@ def find_latest_events(
     namespace: str, path: tuple[str, ...], count: int, upto: int = INT_MAX
 ) -> Generator[ReadEvents, EventPage, LatestEvents]:
     """Find up to `count` events of a path or, if it is empty, of a whole namespace. Renewals are left out."""
-    query, listing = ReadEvents(namespace, path, not path, 0, limits.EVENT_PAGE_MAX), Listing(namespace, path)
+    query, listing = ReadEvents(namespace, path, not path, 0, limits.EVENT_PAGE_MAX), Listing(path)
     latest = yield replace(query, after=INT_MAX, limit=1)
     revision = end = min(upto, latest.cursor)
     floor = max(latest.start, (yield replace(query, limit=1)).missed_upto)

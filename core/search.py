@@ -100,18 +100,14 @@ def _apply_filters(rows: list[Any], query: Search) -> list[Any]:
 
 
 def _omit_bookkeeping(rows: list[Any], query: Search) -> list[Any]:
-    listing = Listing(query.namespace, text=query.text)
+    listing = Listing(text=query.text)
     match query.kind:
         case "claims":
-            return [row for row in rows if listing.shows_claim(row.namespace, row.resources)]
+            return [row for row in rows if listing.shows_claim(row.resources)]
         case "queues":  # the scan has already omitted waiting probes
-            return [row for row in rows if listing.shows_resource(row.namespace, row.path, Mode.WRITE)]
-        case "sessions":
-            return [row for row in rows if listing.shows(row.namespace)]
-        case "namespaces":
-            return [row for row in rows if listing.shows_namespace(row.name, is_created=row.created)]
+            return [row for row in rows if listing.shows_resource(row.path, Mode.WRITE)]
         case _:
-            return rows  # only users create semaphores
+            return rows
 
 
 def _filter_claims(claims: list[Any], query: Search) -> list[Any]:
@@ -127,7 +123,7 @@ def _filter_claims(claims: list[Any], query: Search) -> list[Any]:
         mode = Mode[query.mode.upper()].value
         claims = [claim for claim in claims if claim.resources[0].mode == mode]
     if text := query.text.lower():
-        listing, is_complete = Listing(query.namespace, text=text), not query.users_only
+        listing, is_complete = Listing(text=text), not query.users_only
         matches = {
             claim.claim: claim
             for claim in claims
@@ -136,7 +132,7 @@ def _filter_claims(claims: list[Any], query: Search) -> list[Any]:
             # A marker is a long random number, which would match most searches for a short one.
             or (
                 text in "/".join(resource.path).lower()
-                and (is_complete or listing.shows_resource(claim.namespace, resource.path, resource.mode))
+                and (is_complete or listing.shows_resource(resource.path, resource.mode))
             )
         }
         claims = list(matches.values())

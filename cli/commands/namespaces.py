@@ -6,7 +6,6 @@ from typing import Any
 
 from ...client.errors import NamespaceInUse
 from ...client.operations import Namespace
-from ...core.bookkeeping import Listing
 from .. import exit_codes
 from ..connection import connect_client
 from ..options import add_group, duration, get_command_name, non_negative_int, recommend, setup_cluster_command
@@ -17,7 +16,7 @@ SUMMARY = "List all namespaces that were created or are in use, with their setti
 NOTES = """
 A namespace exists implicitly while it is in use. One that is created explicitly also has settings, and exists until it
 is dropped. With `lessor serve --strict-namespaces`, only explicitly created namespaces can be used. A dash means no
-limit. The namespace lessor-web, in which `lessor web` 0.15.0 kept records, is listed only if it was created.
+limit.
 """
 EXAMPLES = """
 lessor namespaces
@@ -118,7 +117,7 @@ def _collect_settings(options: argparse.Namespace) -> dict[str, Any]:
 
 def run_list(options: argparse.Namespace) -> int:
     with connect_client(options) as client:
-        namespaces = [one for one in client.namespaces() if Listing().shows_namespace(one.name, is_created=one.created)]
+        namespaces = client.namespaces()
     return print_list(
         options,
         "namespaces",

@@ -5,7 +5,6 @@ import sys
 
 from ...client.errors import NotHeldError, VersionConflict
 from ...client.ops.serialization import data_fields
-from ...core.bookkeeping import Listing
 from ...core.text import format_shell_name
 from .. import exit_codes
 from ..connection import connect_client
@@ -33,10 +32,6 @@ lessor register get nightly-report
 lessor lock nightly-report -- sh -c 'lessor register put nightly-report done --token "$LESSOR_LOCK_TOKEN"'
 """
 LS_SUMMARY = "List registers with the version and fencing token of their last write."
-LS_NOTES = """
-The idempotency keys of 0.15.0, which are under /.idempotency or in the namespace lessor-web, are listed only if
---search or --namespace names them.
-"""
 LS_EXAMPLES = """
 lessor register ls
 lessor register ls --all --json | jq '.registers | length'
@@ -75,9 +70,7 @@ HEADER = "NAMESPACE NAME VERSION TOKEN".split()
 
 def register(commands: Commands[Parser]) -> None:
     group = add_group(commands, "register", "read and write fenced registers", SUMMARY, EXAMPLES)
-    parser = group.add_parser(
-        "ls", help="list registers", summary=LS_SUMMARY, notes=LS_NOTES, examples=LS_EXAMPLES, codes=CODES
-    )
+    parser = group.add_parser("ls", help="list registers", summary=LS_SUMMARY, examples=LS_EXAMPLES, codes=CODES)
     add_all_namespaces(parser)
     parser.option(
         "--search",
@@ -137,9 +130,7 @@ def _add_preconditions(parser: Parser, *, token_required: bool) -> None:
 def run_ls(options: argparse.Namespace) -> int:
     with connect_client(options) as client:
         entries = client.registers(all_namespaces=options.all)
-    listing = Listing("" if options.all else options.namespace, text=options.search or "")
-    text = listing.text.lower()
-    entries = [one for one in entries if listing.shows(one.namespace, one.path) and text in one.name.lower()]
+    entries = [one for one in entries if (options.search or "").lower() in one.name.lower()]
     objects = [
         {
             "name": entry.name,
@@ -151,7 +142,7 @@ def run_ls(options: argparse.Namespace) -> int:
         for entry in entries
     ]
     rows = [[entry.namespace, format_path(entry.path), entry.version, entry.token] for entry in entries]
-    empty_message = f"no {'matching ' if text else ''}registers {describe_scope(options)}"
+    empty_message = f"no {'matching ' if options.search else ''}registers {describe_scope(options)}"
     return print_list(
         options, "registers", objects, HEADER, rows, numeric_columns=HEADER[2:], empty_message=empty_message
     )

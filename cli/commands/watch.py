@@ -243,7 +243,7 @@ def _matches_filter(event: Event, path: Path, options: argparse.Namespace) -> bo
         return False
     if options.all:
         return True
-    if not Listing(options.namespace, path).shows_event(event):
+    if not Listing(path).shows_event(event):
         return False
     below = options.below or options.name is None
     return not is_session_kind(event.kind) and event.concerns(options.namespace, path, below=below)
@@ -271,7 +271,7 @@ def _print_event(event: Event, options: argparse.Namespace, estimated_time: dt.d
     kind = f"{event.kind:15}"
     if supports_colour(sys.stdout) and event.kind in COLOURS:
         kind = colourize(kind, COLOURS[event.kind])
-    shows = Listing(event.namespace).shows_event
+    shows = Listing().shows_event
     others = [path for path in event.others if options.all or shows(replace(event, path=path, others=()))]
     name = ", ".join(format_path(path) for path in (event.path, *others)) if event.path or event.claim else ""
     if event.kind == "members_changed":  # its path lists the node IDs

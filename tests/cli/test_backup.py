@@ -80,9 +80,8 @@ def test_a_restore_names_the_namespaces_that_have_data(
     with lessor.connect(service, "default") as default, lessor.connect(service, "shop") as shop:
         handle = default.once(lambda event: ("webhook", event), keep="3d")(lambda event: None)
         handle(1), handle(2), shop.create_semaphore("seats", 3)
-    for namespace in ("x/", "lessor-web"):
-        with lessor.connect(service, namespace) as other:
-            other.create_semaphore("seats", 3)
+    with lessor.connect(service, "x/") as other:
+        other.create_semaphore("seats", 3)
     assert run("backup", str(tmp_path / "x"), "--endpoints", service).code == exit_codes.OK
     urls = "  default (2 marks): lessor://127.0.0.1:1/default\n  shop (1 semaphore): lessor://127.0.0.1:1/shop\n"
     urls += "  x/ (1 semaphore): lessor://127.0.0.1:1, with LESSOR_NAMESPACE=x/\ntokens"

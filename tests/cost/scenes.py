@@ -10,6 +10,7 @@ from lessor.core.wire.resources import COUNT, OBSERVE, READ, Resource
 from lessor.core.wire.verifiers import derive_verifier
 
 from ..support.backlogs import drain
+from ..support.idempotency import keyed
 from ..support.leases import NAMESPACE as NS
 from ..support.leases import StateDriver
 from ..support.marks import DAY_MS, mark, once, permit, permits
@@ -147,6 +148,7 @@ class Scene(StateDriver):
 ROWS = {
     "free lock": lambda s, i: lock(("free", str(i))),
     "wait for the lock": lambda s, i: lock(LOCK),
+    "wait with a key": lambda s, i: keyed(str(i), LOCK, wait_ms=60_000, namespace=NS),
     "try the lock": lambda s, i: lock(LOCK, wait_ms=0),
     "wait for two names": lambda s, i: lock(LOCK, UNITS),
     "wait for the parent": lambda s, i: lock(LOCK[:1]),

@@ -7,7 +7,7 @@ import pytest
 
 import lessor
 import lessor.fencing
-from lessor.core.limits import EVENTS_RETAINED, WEB_IDEMPOTENCY_KEYS_MAX
+from lessor.core.limits import EVENTS_RETAINED, IDEMPOTENCY_KEYS_MAX
 from tools import docs_reference, docs_signatures
 
 from ..support.nodes import running_node
@@ -67,7 +67,7 @@ def test_the_event_limit_is_documented() -> None:
 
 
 def test_the_limit_on_idempotency_keys_is_documented() -> None:
-    assert f"while it stores {WEB_IDEMPOTENCY_KEYS_MAX:,} of them" in manual_text()
+    assert f"| Idempotency keys per cluster | {IDEMPOTENCY_KEYS_MAX:,}" in manual_text()
 
 
 def test_every_fencing_name_is_documented() -> None:

@@ -92,7 +92,7 @@ class Callers:
             body = {"name": f"lock-{number % 2}", "ttl": rng.choice((30, 600)), "holder": key}
             body["mode"] = "write" if number % 3 else "read"
             token = self._acquire(rng, key, body)
-            time.sleep(rng.random() * 0.1)  # the work under the lock
+            self.stop.wait(rng.random() * 0.1)  # the work under the lock
             while self._send(rng, "DELETE", f"/api/leases/{token}")[0] != 200:
                 pass
 

@@ -78,7 +78,7 @@ class EventStreams:
             if since is not None:  # opening the watch sent no request, so check that it can read
                 await watch._refresh()  # noqa: SLF001 - not part of the public API
             warnings = list_name_warnings(request.query_params.get("name", ""))
-            listing = None if all_namespaces else Listing(namespace, path or ())  # the whole feed stays complete
+            listing = None if all_namespaces else Listing(path or ())  # the whole feed stays complete
             chunks = () if request.method == "HEAD" else self._stream(watch, warnings, listing)
             return _EventStreamResponse(chunks, cleanup.pop_all())
 

@@ -67,26 +67,10 @@ class IdempotentAcquires:
                 f"{limits.IDEMPOTENCY_GRACE_MS / 1000:g} seconds",
                 indefinite=True,
             )
-        return _describe(claim, result)
-
-
-def _describe(claim: Claim, grant: KeyedClaim) -> ClaimInfo:
-    status = grant.status
-    return ClaimInfo(
-        claim=status.claim,
-        namespace=claim.namespace,
-        path=claim.resources[0].path,
-        phase=status.phase,
-        holder=grant.holder,
-        session=0,
-        token=status.token,
-        ttl_ms=status.ttl_ms,
-        since_ms=status.expires_at_ms - status.ttl_ms,
-        expires_at_ms=status.expires_at_ms,
-        detached=True,
-        data=claim.data,
-        resources=claim.resources,
-    )
+        status, path = result.status, claim.resources[0].path
+        identity = status.claim, claim.namespace, path, status.phase, result.holder, 0, status.token
+        times = status.ttl_ms, status.expires_at_ms - status.ttl_ms, status.expires_at_ms
+        return ClaimInfo(*identity, *times, detached=True, data=claim.data, resources=claim.resources)
 
 
 def _compute_fingerprint(params: AcquireParams, claim: Claim) -> bytes:

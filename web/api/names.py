@@ -61,9 +61,7 @@ class NameApi:
             is_throttling = marks["rate_limit"] and marks["rate_limit"]["waiting"]
             calls = await inspector.throttled_calls(namespace, path) if is_throttling else {}
             throttled = [serialize_lease(inspector.to_view(info)) for info in calls.get((namespace, path), [])]
-            standbys = [
-                lease.claim for lease in await inspector.select_standbys(description.leases, Listing(namespace))
-            ]
+            standbys = [lease.claim for lease in await inspector.select_standbys(description.leases, Listing())]
         if limit:
             description = replace(description, leases=_select_first(description.leases, limit, set(standbys)))
         extras = {"held": excerpt.held, "waiting": excerpt.waiting, "standbys": standbys, "throttled": throttled}

@@ -456,7 +456,7 @@ DESCRIPTIONS: Final = {
     "listLeases": (
         "Like all listings, this is not an atomic snapshot. With `Cache-Control: max-stale`, the response may be "
         "cached, and can be 16 seconds old with 100,000 leases. Listings, counts and timelines omit lessor's own "
-        "locks (`.ready`, `.idempotency/N`, `lessor-adopt/ID` and the records in `lessor-web`), unless `namespace`, "
+        "locks, such as `.ready` and `lessor-adopt/ID`, unless "
         "`name`, `path` or `search` names them. They also omit the replicas of a spread that queue for its "
         "planner's lock `NAME/plan`, unless `path` or `search` spells out that lock."
     ),

@@ -165,8 +165,7 @@ def _compute_stats(leases: Iterable[LeaseView]) -> dict[str, int]:
     groups, locks = [0, 0], [0, 0]  # indexed by `waiting`
     paths = []
     for lease in leases:
-        listing = Listing(lease.namespace)
-        listed = [one.path for one in lease.resources if listing.shows_resource(lease.namespace, one.path, one.mode)]
+        listed = [one.path for one in lease.resources if Listing().shows_resource(one.path, one.mode)]
         groups[lease.waiting] += bool(listed)
         locks[lease.waiting] += len(listed)
         paths += listed

@@ -7,7 +7,6 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from ....client.access import KeyRule, to_key_rule
-from ....core.bookkeeping import WEB_NAMESPACE
 from ....core.endpoints import split_url
 from ....core.errors import BadRequest
 from ....core.state.machine import StateMachine
@@ -49,8 +48,7 @@ def _count_by_namespace(state: StateMachine) -> dict[str, dict[str, int]]:
     for kind in ("marks", "semaphores", "registers", "pins"):
         for record in state.tables[kind].records():
             counts[record.namespace][kind] += 1
-    for name in (RULES_NAMESPACE, WEB_NAMESPACE):  # no client should use these
-        counts.pop(name, None)
+    counts.pop(RULES_NAMESPACE, None)  # no client uses it
     return {name: dict(counts[name]) for name in sorted(counts, key=lambda name: (-counts[name].total(), name))}
 
 

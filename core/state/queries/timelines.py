@@ -233,10 +233,10 @@ class TimelineQueries:
         return selected
 
     def _omit_bookkeeping(self, rows: list[Row], scope: Scope) -> Sliced[list[Row]]:
-        shows = Listing(scope.namespace, scope.path).shows_resource
+        shows = Listing(scope.path).shows_resource
         listed: list[Row] = []
         for chunk in self._meter.split(rows):
-            listed += [row for row in chunk if shows(row[NAMESPACE], row[PATH], row[MODE])]
+            listed += [row for row in chunk if shows(row[PATH], row[MODE])]
             yield
         return listed
 

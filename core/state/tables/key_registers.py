@@ -10,13 +10,15 @@ from collections.abc import Iterator
 from typing import Final
 
 from ... import limits
-from ...bookkeeping import MARKER_PREFIX, RECORD_PREFIX, WEB_NAMESPACE
+from ...bookkeeping import MARKER_PREFIX
 from ...wire import versions
 from ..context import Context
 from ..records import RegisterRecord
 from .claims import Claims
 from .idempotency_keys import PREFIX_BYTES
 from .table import Table
+
+WEB_NAMESPACE, RECORD_PREFIX = "lessor-web", "idempotency"
 
 _DATA: Final = re.compile(
     rb'\{"fingerprint": "(?P<fingerprint>[0-9a-f]{64})", "marker": \d+, '

@@ -8,18 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ...wire import causes
-from ...wire.commands import (
-    Break,
-    Claim,
-    ClaimAny,
-    ClaimPermits,
-    ClaimWithKey,
-    CompleteLate,
-    PathIsFree,
-    Pin,
-    Release,
-    Transact,
-)
+from ...wire import commands as c
 from ...wire.resources import Resource
 from ...wire.results import Details, Failed
 from ..context import Context
@@ -41,16 +30,16 @@ class ElapsedMarks:
 
     def _clear_names(self, operation: object) -> None:
         match operation:
-            case Claim(namespace, resources) | ClaimAny(namespace, resources) | ClaimPermits(namespace, resources):
-                self._scheduler.end_elapsed_marks(namespace, resources, self._context.clock_ms)
-            case ClaimWithKey(_, _, claim):
+            case c.Claim() | c.ClaimAny() | c.ClaimPermits():
+                self._scheduler.end_elapsed_marks(operation.namespace, operation.resources, self._context.clock_ms)
+            case c.ClaimWithKey(_, _, claim):
                 self._clear_names(claim)
-            case PathIsFree(namespace, path) | Pin(namespace, path) | CompleteLate(namespace, path):
+            case c.PathIsFree(namespace, path) | c.Pin(namespace, path) | c.CompleteLate(namespace, path):
                 self._scheduler.end_elapsed_marks(namespace, (Resource(path),), self._context.clock_ms)
-            case Release(token) | Break(token):
+            case c.Release(token) | c.Break(token):
                 if (mark := self._marks.record(token)) is not None and self._marks.has_elapsed(mark):
                     self._scheduler.end_mark(mark, causes.ELAPSED)
-            case Transact(checks, steps):
+            case c.Transact(checks, steps):
                 for part in (*checks, *steps):
                     self._clear_names(part)
 
