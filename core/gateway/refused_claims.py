@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from .. import limits
 from ..effects import ClientConnection
-from ..wire.commands import ClaimRequest
+from ..wire.commands import ClaimRequest, ClaimWithKey
 from ..wire.requests import Request
 from ..wire.resources import OBSERVE, READ
 
@@ -43,14 +43,14 @@ class RefusedClaims:
             numbers = self._numbers.get((client, line), ())
             return bisect_left(numbers, request.acked_below) < bisect_left(numbers, request.number - lead)
 
-        if not isinstance(claim := request.operation, ClaimRequest) or not has_earlier(_ALL):
+        if (claim := _find_claim(request)) is None or not has_earlier(_ALL):
             return False
         if has_earlier(_ALL, limits.REFUSED_LEAD_MAX) or has_earlier(_LARGE):
             return True
         return any(has_earlier(other) for line in _list_lines(claim) for other in _list_conflicts(line))
 
     def add(self, client: ClientConnection, request: Request, now_ms: int) -> None:
-        if not isinstance(claim := request.operation, ClaimRequest):
+        if (claim := _find_claim(request)) is None:
             return
         key = client.identity, request.number
         if (earlier := self.claims.pop(key, None)) is not None:
@@ -81,6 +81,11 @@ class RefusedClaims:
     def expire(self, now_ms: int) -> None:
         while self.claims and now_ms - self.claims[key := next(iter(self.claims))].refused_ms >= limits.SHED_MEMORY_MS:
             self.remove(*key)
+
+
+def _find_claim(request: Request) -> ClaimRequest | None:
+    operation = request.operation.claim if isinstance(request.operation, ClaimWithKey) else request.operation
+    return operation if isinstance(operation, ClaimRequest) else None
 
 
 def _list_lines(claim: ClaimRequest) -> list[_Line]:

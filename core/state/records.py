@@ -232,7 +232,7 @@ class ClaimRecord:
 class KeyRecord:
     """An idempotency key. It has either a `claim`, or the `token` of its ended lease until `ends_at_ms`.
 
-    `listeners` are the sessions in which a request is waiting for the claim.
+    `listeners` are the sessions in which a request is waiting for the claim. A retry that gets its token clears them.
     """
 
     number: int

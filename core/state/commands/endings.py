@@ -126,7 +126,7 @@ class Endings:
             self._deadlines.add(claim.ends_at_ms, kind, number)
         elif kind == WAIT_ENDS:
             self._scheduler.time_out(claim, deadline_ms)
-        elif not self._pins.is_pinned(claim):
+        elif claim.is_uncollected or not self._pins.is_pinned(claim):
             reached_max_hold = claim.ends_at_ms == claim.hold_until_ms
             self._context.stats.lateness_ms.observe(self._context.clock_ms - deadline_ms)
             self._expire(claim, causes.HELD_TOO_LONG if reached_max_hold else "")

@@ -51,6 +51,8 @@ class KeyedClaims:
     def claim(self, operation: ClaimWithKey, session: Session, *, strict: bool) -> Result:
         earlier = self._find(operation)
         if isinstance(earlier, KeyUsed):
+            if record := self._keys.by_claim.get(self._claims.by_token.get(earlier.token, 0)):
+                self._keys.set_listeners(record, ())
             return earlier
         if earlier is not None:
             claim = self._claims.by_number[earlier.claim]
@@ -65,10 +67,22 @@ class KeyedClaims:
         return earlier is None or (isinstance(earlier, KeyRecord) and not self._is_retry(operation, earlier))
 
     def leave(self, number: int) -> Cancelled:
-        """Handle the `Cancel` of a listener."""
-        claim = self._claims.by_number[number]
-        self._stop_waiting(self._keys.by_claim[number], claim)
+        """Handle the `Cancel` of a listener. If other requests are still waiting, the notice makes them say so."""
+        record, claim = self._keys.by_claim[number], self._claims.by_number[number]
+        if claim.is_uncollected:
+            self._keys.notify(record, ClaimStatus.gone(number))
+            self._keys.set_listeners(record, ())
+        if not claim.token:
+            self._claims.set_timeout(claim, limits.IDEMPOTENCY_GRACE_MS)
         return Cancelled(ClaimPhase.HELD if claim.token else ClaimPhase.WAITING)
+
+    def withdraw(self, response: ClaimStatus, session: Session) -> None:
+        """Undo a request whose response was not seen. A grant that nobody else has been given is uncollected again."""
+        if self._keys.is_listening(session.record.session, response.claim):
+            claim = self._claims.by_number[response.claim]
+            if response.token and claim.ends_at_ms == response.expires_at_ms and not claim.session:
+                self._claims.restart_grant(claim, is_collected=False)
+            self.leave(response.claim)
 
     def _find(self, operation: ClaimWithKey) -> KeyUsed | KeyRecord | None:
         """Return the response for a key that is taken, or else the record of any claim to continue or replace."""
@@ -79,9 +93,7 @@ class KeyedClaims:
             return other == namespace or not owner or self._access.visibility(owner)(other, path)
 
         path = operation.claim.resources[0].path
-        for home, fingerprint, token in (
-            self._registers.find(namespace, operation.key) if self._registers.by_age else ()
-        ):
+        for home, fingerprint, token in self._registers.find(namespace, operation.key):
             if fingerprint == operation.fingerprint:
                 return KeyUsed(token)
             if is_in_scope(home):
@@ -109,26 +121,19 @@ class KeyedClaims:
         status = self._commands.claim(request, None, strict=strict)
         if not isinstance(status, ClaimStatus):
             return status
-        listeners = () if status.token else (session.record.session,)
-        terms = request.namespace, operation.key, operation.fingerprint
-        self._keys.insert(KeyRecord(context.next_record_number(), *terms, status.claim, listeners, 0, 0, context.owner))
+        terms = request.namespace, operation.key, operation.fingerprint, status.claim, (session.record.session,)
+        self._keys.insert(KeyRecord(context.next_record_number(), *terms, 0, 0, context.owner))
         return KeyedClaim(status, request.holder)
 
     def _continue(self, record: KeyRecord, claim: ClaimRecord, wait_ms: int, session: Session) -> KeyedClaim:
         if claim.token:
-            self._claims.collect(claim)
+            self._claims.restart_grant(claim, is_collected=True)
+            self._keys.set_listeners(record, (session.record.session,))
             self._context.emit_claim("renewed", claim, expires_at_ms=claim.ends_at_ms)
         elif wait_ms:
             self._keys.set_listeners(record, (*record.listeners, session.record.session))
             if claim.ends_at_ms < self._context.clock_ms + wait_ms + limits.IDEMPOTENCY_GRACE_MS:
                 self._claims.set_timeout(claim, wait_ms + limits.IDEMPOTENCY_GRACE_MS)
         else:
-            self._stop_waiting(record, claim)
+            self.leave(claim.claim)
         return KeyedClaim(self._scheduler.status(claim, count_max=0), claim.holder)
-
-    def _stop_waiting(self, record: KeyRecord, claim: ClaimRecord) -> None:
-        """Start a claim's grace. If other requests are still waiting for it, the notice makes them say so."""
-        self._keys.notify(record, ClaimStatus.gone(claim.claim))
-        self._keys.set_listeners(record, ())
-        if not claim.token:
-            self._claims.set_timeout(claim, limits.IDEMPOTENCY_GRACE_MS)

@@ -72,10 +72,10 @@ class IdempotencyKeys:
     def is_listening(self, session: int, claim: int) -> bool:
         return claim in self.by_claim and session in self.by_claim[claim].listeners
 
-    def is_awaited(self, record: KeyRecord) -> bool:
-        """Return whether a request is waiting for a key's claim, in a client that seems to be alive."""
-        sessions = self._sessions
-        return any(number in sessions.by_number and number not in sessions.unresponsive for number in record.listeners)
+    def is_awaited(self, record: KeyRecord, heard_ms: int = 0) -> bool:
+        """Return whether a request waits for a key's claim, in a responsive client that was heard from since then."""
+        sessions = (one.record for one in map(self._sessions.get, record.listeners) if one is not None)
+        return any(not one.unresponsive_since_ms and self._sessions.last_heard_ms(one) >= heard_ms for one in sessions)
 
     def notify(self, record: KeyRecord, status: ClaimStatus) -> None:
         for session in record.listeners:
@@ -84,7 +84,8 @@ class IdempotencyKeys:
     def can_notify_of_grant(self, waiter: ClaimRecord) -> bool:
         """Return whether a notice may report the grant that a waiter is about to get, so that nobody collects it."""
         is_moderate = limits.IDEMPOTENCY_NOTICE_TTL_MS_MIN <= waiter.ttl_ms <= limits.IDEMPOTENCY_NOTICE_TTL_MS_MAX
-        return is_moderate and self.is_awaited(self.by_claim[waiter.claim])
+        heard_ms = self._context.clock_ms - limits.IDEMPOTENCY_GRACE_MS // 2  # a client that waits polls more often
+        return is_moderate and self.is_awaited(self.by_claim[waiter.claim], heard_ms)
 
     def find_lapse_ms(self, waiter: ClaimRecord) -> int:
         """Return until when a request can collect the grant that a waiter is about to get."""

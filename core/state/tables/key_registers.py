@@ -22,7 +22,7 @@ WEB_NAMESPACE, RECORD_PREFIX = "lessor-web", "idempotency"
 
 _DATA: Final = re.compile(
     rb'\{"fingerprint": "(?P<fingerprint>[0-9a-f]{64})", "marker": \d+, '
-    rb'"time": (?P<seconds>\d{1,12})(?:\.\d+)?, "token": (?P<token>\d{1,19})\}'
+    rb'"time": (?P<seconds>\d{1,12})(?:\.\d+)?, "token": (?P<token>\d{1,18})\}'
 )
 
 

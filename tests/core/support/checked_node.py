@@ -204,7 +204,8 @@ class CheckedNode:
             self._requests.add(request)
             if is_new and isinstance(result, KeyedClaim) and result.status.token:
                 place = operation.claim.namespace, operation.key
-                assert self._tokens.get(place) not in self.state.claims.by_token, "a key has two holders (P6)"
+                is_same = self._tokens.get(place) == result.status.token  # the first response was withdrawn
+                assert is_same or self._tokens.get(place) not in self.state.claims.by_token, "two holders (P6)"
                 self._tokens[place] = result.status.token
             if is_new and has_succeeded(operation, result):
                 parts = (*operation.checks, *operation.steps) if isinstance(operation, Transact) else ()

@@ -238,7 +238,7 @@ class _Run:
         elif self._permit_share and rng.random() < self._permit_share:
             self._send(client, draw_permit_operation(rng, state, client.session))
         elif self._keyed_share and rng.random() < self._keyed_share:
-            self._send(client, draw_keyed_operation(rng, state))
+            self._send(client, draw_keyed_operation(rng, state, client.last_number))
         elif rng.random() < self._mark_share:
             self._send(client, draw_mark_operation(rng, state))
         else:

@@ -2,7 +2,18 @@
 
 from random import Random
 
-from lessor.core.wire.commands import ANY_VERSION, Cancel, Claim, Pin, Ping, PutRegister, Release, Renew, Unpin
+from lessor.core.wire.commands import (
+    ANY_VERSION,
+    Cancel,
+    Claim,
+    Pin,
+    Ping,
+    PutRegister,
+    Release,
+    Renew,
+    Unpin,
+    Withdraw,
+)
 from lessor.core.wire.resources import Mode, Resource
 
 from ...support.idempotency import keyed, list_register_places, make_register_data
@@ -10,7 +21,9 @@ from ...support.idempotency import keyed, list_register_places, make_register_da
 NAMES = (("a",), ("a",), ("a", "b"), ("b",))
 
 
-def draw_keyed_operation(rng: Random, state):
+def draw_keyed_operation(rng: Random, state, last_number):
+    if rng.random() < 0.1:
+        return Withdraw((last_number,))
     number = rng.randrange(10)
     request = keyed(
         str(number),

@@ -19,6 +19,7 @@ from lessor.core.wire.commands import (
     Command,
     CreateNamespace,
     NamespaceConfig,
+    Pin,
     PutRegister,
     ReportDisconnects,
     Upgrade,
@@ -141,7 +142,26 @@ def test_a_wait_without_a_retry_ends_after_the_grace(keys, fate):
     assert (keys.state.waiting, len(keys.state.claims.keys.table)) == (0, 0)
 
 
+@pytest.mark.parametrize("is_queued", [False, True])
+@pytest.mark.parametrize("other", ["", "retry", "renewal"])
+def test_a_withdrawn_grant_lapses_unless_somebody_else_knows_it(keys, is_queued, other):
+    if is_queued:
+        blocker = keys.block()
+        keys.ask("k", wait_ms=900)
+        keys.release(keys.first, blocker)
+    status, number = keys.ask("k").status, keys.last_number
+    if other == "retry":
+        keys.ask("k", session=keys.second)
+    elif other == "renewal":
+        keys.renew(keys.second, status.token, 70_000)
+    keys.cancel(keys.first, status.claim)
+    keys.execute(keys.first, Withdraw((number,)))
+    keys.advance(GRACE_MS)
+    assert keys.state.held == len(keys.state.claims.keys.table) == bool(other)
+
+
 def test_a_grant_that_nobody_collects_ends_soon_and_leaves_nothing(keys):
+    keys.execute(keys.first, Pin("default", ("x",), "operator"))
     keys.execute(keys.first, CreateNamespace("default", NamespaceConfig(lock_delay_ms=60_000)))
     blocker = keys.block()
     keys.ask("k", wait_ms=60_000, ttl_ms=HOUR_MS)
@@ -214,7 +234,12 @@ def test_every_waiting_request_learns_when_to_ask_again(keys):
 
 @pytest.mark.parametrize(
     ("ttl_ms", "fate", "is_reported"),
-    [(30_000, "", True), (30_001, "", False), (9_999, "", False), (30_000, "left", False), (30_000, "dead", False)],
+    [
+        (30_000, "", True),
+        (30_001, "", False),
+        (9_999, "", False),
+        *[(30_000, fate, False) for fate in ("left", "dead", "silent")],
+    ],
 )
 def test_a_notice_reports_only_a_moderate_lease_that_is_awaited(keys, ttl_ms, fate, is_reported):
     blocker = keys.block()
@@ -223,6 +248,8 @@ def test_a_notice_reports_only_a_moderate_lease_that_is_awaited(keys, ttl_ms, fa
         keys.cancel(keys.second, place)
     elif fate == "dead":
         keys.batch(Command(0, 0, 0, 0, ReportDisconnects((keys.second,))))
+    elif fate == "silent":
+        keys.advance(GRACE_MS)
     keys.release(keys.first, blocker)
     assert any(status.token for status in keys.pop_notices(keys.second)) == is_reported
     keys.advance(GRACE_MS)
@@ -334,6 +361,12 @@ EACH_PLACE = pytest.mark.parametrize("place", list_register_places(keyed("k").ke
 def test_a_recorded_key_is_replayed(keys, place):
     keys.record(place, keyed("k"), 7)
     assert (keys.ask("k"), keys.ask("k", "y"), keys.state.held) == (KeyUsed(7), KeyUsed(0), 0)
+
+
+@EACH_PLACE
+def test_a_record_with_an_impossible_token_is_ignored(keys, place):  # P11
+    keys.record(place, keyed("k"), 2**63)
+    assert keys.ask("k").status.phase == HELD
 
 
 @EACH_PLACE
