@@ -7,7 +7,7 @@ from typing import Final, Literal, Self
 
 from ....core.text import format_name
 from ...durations import Duration
-from ...errors import AcquireTimeout
+from ...errors import AcquireTimeout, Unavailable
 from ...resources import Name
 from ...sansio.acquire import RESPONSE_GRACE_MS
 from ...shared.acquire_options import pick_options
@@ -20,6 +20,8 @@ from ..lease_client import LeaseClient
 from .base import Recipe
 from .observation import Observation
 from .stable_leadership import StableLeadership
+
+OUTAGE_RETRY_S: Final = 0.1
 
 BACKLOG_MAX: Final = 16
 """With this many unread events, an observer asks for the leader instead. Every candidate that queues adds one."""
@@ -170,7 +172,15 @@ class Election(Recipe):
 
         async def fetch() -> Leader | None:
             longest_s = self._client._connection.request_timeout_ms / 1000
-            return await self.leader(timeout=max(RESPONSE_GRACE_MS / 1000, deadline.remaining_at_most(longest_s)))
+            while True:
+                try:
+                    return await self.leader(
+                        timeout=max(RESPONSE_GRACE_MS / 1000, deadline.remaining_at_most(longest_s))
+                    )
+                except Unavailable:  # like a lock, it waits out an outage
+                    if deadline.expired:
+                        raise
+                await self._client._connection.sleep(deadline.remaining_at_most(OUTAGE_RETRY_S))
 
         if (leader := await fetch()) is not None:  # this also reports an outage in time, which a new watch would not
             return leader

@@ -38,7 +38,7 @@ RETRY_S_MAX: Final = 1.0
 
 
 class Barrier(Recipe):
-    """A reusable barrier that blocks each party until all have arrived. All parties must pass the same `parties`.
+    """A reusable barrier that blocks each party until all have arrived. Only those with the same `parties` meet.
 
     It takes up to 10,000 parties. A party that dies while waiting counts as present until its lease expires. Once all
     parties have left, no state remains in the service. If the last one is cancelled, or loses its lease or its
@@ -64,16 +64,16 @@ class Barrier(Recipe):
     @property
     def _presence(self) -> tuple[str, ...]:
         """No program would choose this segment. Any claim on it, or below it, would count as a party."""
-        return *self._gate[:-1], ".lessor-party"
+        return *self._gate[:-1], ".lessor-party", str(self._parties)
 
     @property
     def _roll(self) -> tuple[str, ...]:
         """Not the gate's own register, whose watchers would get an event for every party that gives up."""
-        return *self._gate, "roll"
+        return *self._gate, f"roll-{self._parties}"
 
     @property
     def _tally(self) -> tuple[str, ...]:
-        return *self._gate, "tally"
+        return *self._gate, f"tally-{self._parties}"
 
     def wait(self, timeout: Duration | None = None) -> int:
         """Wait until all parties have arrived, and return this one's index: 0 to `parties - 1`, in order of arrival.
@@ -173,7 +173,7 @@ class Barrier(Recipe):
                 return index
             arrived = min(max(arrived, self._read_tally(claim)), self._parties)
             presence.release()
-        text = f"{arrived} of {self._parties} parties arrived in time"
+        text = f"{arrived} of {self._parties} parties arrived in time at the barrier {format_name(self._gate[:-1])}"
         if arrived == self._parties:
             text += ", but the barrier was locked"
         # Without the gate, the outcome is indefinite: its holder may have counted this party and let the others pass.

@@ -8,7 +8,7 @@ from typing import Final, Literal, Self
 
 from ....core.text import format_name
 from ...durations import Duration
-from ...errors import AcquireTimeout
+from ...errors import AcquireTimeout, Unavailable
 from ...resources import Name
 from ...sansio.acquire import RESPONSE_GRACE_MS
 from ...shared.acquire_options import pick_options
@@ -21,6 +21,8 @@ from ..lease_client import LeaseClient
 from .base import Recipe
 from .observation import Observation
 from .stable_leadership import StableLeadership
+
+OUTAGE_RETRY_S: Final = 0.1
 
 BACKLOG_MAX: Final = 16
 """With this many unread events, an observer asks for the leader instead. Every candidate that queues adds one."""
@@ -165,7 +167,13 @@ class Election(Recipe):
 
         def fetch() -> Leader | None:
             longest_s = self._client._connection.request_timeout_ms / 1000
-            return self.leader(timeout=max(RESPONSE_GRACE_MS / 1000, deadline.remaining_at_most(longest_s)))
+            while True:
+                try:
+                    return self.leader(timeout=max(RESPONSE_GRACE_MS / 1000, deadline.remaining_at_most(longest_s)))
+                except Unavailable:  # like a lock, it waits out an outage
+                    if deadline.expired:
+                        raise
+                self._client._connection.sleep(deadline.remaining_at_most(OUTAGE_RETRY_S))
 
         if (leader := fetch()) is not None:  # this also reports an outage in time, which a new watch would not
             return leader

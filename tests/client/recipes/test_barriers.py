@@ -87,6 +87,16 @@ def test_a_timeout_counts_the_parties_that_have_left_during_its_wait(run, overdu
     run(body)
 
 
+def test_parties_that_disagree_about_their_number_do_not_meet(run):
+    async def body(client):
+        larger = await arrive(client, 3)
+        with pytest.raises(AcquireTimeout, match="1 of 2 parties arrived in time at the barrier 'b'"):
+            await client.barrier("b", 2).wait(0.05)
+        assert sorted(await asyncio.gather(larger, *[client.barrier("b", 3).wait() for _ in range(2)])) == [0, 1, 2]
+
+    run(body)
+
+
 def test_excess_parties_pass_in_whole_rounds(run, overdue):
     async def body(client):
         parties = [asyncio.create_task(client.barrier("b", 4).wait()) for _ in range(14)]
