@@ -493,3 +493,16 @@ def test_only_an_error_without_a_remedy_of_its_own_is_reported_as_a_bug(
 def test_a_failed_entry_names_the_key_that_sent_its_command() -> None:
     command = Command(1, 0, 0, 0, OpenSession(bytes(16), 60_000, ""), key_name="shop")
     assert "OpenSession command of the key shop in slot 7" in EntryFailed(7, command, KeyError()).problem
+
+
+@pytest.mark.parametrize("is_leading", [False, True])
+def test_only_a_busy_follower_puts_off_its_slots_and_only_briefly(*, is_leading: bool) -> None:
+    learner = CheckedLearner.at(1)
+    if is_leading:
+        learner.step(Leadership("leader", TERM, ME))
+    for message in (Tick(1_000), Learn(vote(2)), Watermark(TERM, 2), Tick(1_001)):
+        learner.step(message)
+    assert (learner.applied_upto, Watermark in learner.core.deferrable) == (2, not is_leading)
+    assert is_leading or learner.core.wake_at_ms <= 1_001 + limits.ACCEPT_DELAY_MS
+    learner.step(Tick(1_001 + limits.ACCEPT_DELAY_MS))
+    assert Watermark not in learner.core.deferrable
