@@ -1,6 +1,7 @@
 """Parses the NAME argument (a single segment, or a full path with --path) and formats paths for output."""
 
 import argparse
+import re
 from contextlib import suppress
 from typing import Any, Final
 
@@ -11,6 +12,9 @@ from .output import printable
 from .parser import Parser
 
 Path = tuple[str, ...]
+
+_ESCAPE: Final = r"\\(?:[\\']|x[a-f][\da-f]|u(?!d[89a-f])[\da-f]{4}|U00(?:0[\da-f]|10)[\da-f]{4}|x20|x5c)"
+"""An escape that the CLI or the dashboard prints for a character that a name may have."""
 
 PATH_HELP: Final = r"""
 NAME is a single path segment. With --path it is a slash-separated path, such as users/42 or /users/42; escape a literal
@@ -80,12 +84,32 @@ def parse_path(text: str) -> Path:
 
 
 def format_path(path: Path) -> str:
-    r"""Format a single segment as is, and any other path in `--path` syntax.
+    r"""Format a path in `--path` syntax, and a single segment as is, or in quotes if it could be misread.
 
-    >>> [format_path(path) for path in ((), ("a/b",), ("users", "42"), ("a/b", "c"))]
-    ['/', 'a/b', '/users/42', '/a\\/b/c']
+    >>> print(*map(format_path, [(), ("a",), ("a ",), ("a/b",), ("a", "b"), ("a/b", "c")]))
+    / a 'a ' 'a/b' /a/b /a\/b/c
     """
-    return printable(path[0] if len(path) == 1 else join_path(path))
+    text = path[0] if len(path) == 1 else join_path(path)
+    if (len(path) == 1 and "/" in text) or text.strip() != text:
+        return format_name((text,))
+    return printable(text)
+
+
+def list_readings(text: str) -> list[str]:
+    r"""Return what a search can mean: the text itself, or else the name or holder that is printed that way.
+
+    >>> list_readings("plain"), list_readings(r"'/a\xa0/b'")
+    (['plain'], ["'/a\\xa0/b'", '/a\xa0/b', 'a\xa0/b'])
+    """
+    unquoted = re.sub(r"^([\'\"])(.+)\1$", r"\2", text)
+    unescaped = re.sub(_ESCAPE, lambda match: match[0].encode().decode("unicode_escape"), unquoted)
+    as_path = re.sub(r"^/(?=.)|\\(?=/)", "", unescaped)  # a search sees a path without its first slash
+    return list(dict.fromkeys([text, unescaped, as_path]))
+
+
+def matches_search(readings: list[str], path: Path, holder: str = "") -> bool:
+    searched = f"/{'/'.join(path)}\n{holder}".casefold()
+    return any(text.casefold() in searched for text in readings)
 
 
 def list_paths(options: argparse.Namespace) -> list[Path]:

@@ -20,7 +20,7 @@ from ..client.sansio.work.reading import Reading, Work, get_kind
 from ..client.sansio.work.spreads import Owner, SpreadStatus
 from ..client.sync.work_reader import WorkReader
 from .connection import connect_client
-from .names import format_path
+from .names import format_path, list_readings, matches_search
 from .options import describe_scope, get_command_name, recommend_here
 from .output import format_duration, print_error, print_list, printable
 from .tables import format_table
@@ -32,8 +32,8 @@ OWNER_HEADER: Final = "HOLDER STATE SHARDS CAPACITY FAILING".split()
 def list_work(options: argparse.Namespace) -> int:
     with connect_client(options) as client:
         reading = WorkReader(client, "" if options.all else options.namespace).read()
-    text = (options.search or "").casefold()
-    found = [work for work in reading.work if text in f"/{'/'.join(work.path)}".casefold()]
+    texts = list_readings(options.search or "")
+    found = [work for work in reading.work if matches_search(texts, work.path)]
     shown = found[: options.limit]
     code = print_list(
         options,
@@ -42,8 +42,8 @@ def list_work(options: argparse.Namespace) -> int:
         HEADER,
         ([work.namespace, get_kind(work), format_path(work.path), work.state.value, summarize(work)] for work in shown),
         empty_message=(
-            f"no {'matching ' if text else ''}spreads, jobs with overdue_after, or rate limits with waiting calls "
-            f"{describe_scope(options)}"
+            f"no {'matching ' if options.search else ''}spreads, jobs with overdue_after, or rate limits with "
+            f"waiting calls {describe_scope(options)}"
         ),
         totals={"complete": not reading.gaps and len(shown) == len(found)},
     )

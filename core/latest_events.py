@@ -35,10 +35,13 @@ class LatestEvents:
 
 
 def find_latest_events(
-    namespace: str, path: tuple[str, ...], count: int, upto: int = INT_MAX
+    namespace: str, path: tuple[str, ...], count: int, upto: int = INT_MAX, *, below: bool = False
 ) -> Generator[ReadEvents, EventPage, LatestEvents]:
-    """Find up to `count` events of a path or, if it is empty, of a whole namespace. Renewals are left out."""
-    query, listing = ReadEvents(namespace, path, not path, 0, limits.EVENT_PAGE_MAX), Listing(path)
+    """Find up to `count` events of a path or, if it is empty, of a whole namespace. Renewals are left out.
+
+    With `below`, the events of the paths under it count too.
+    """
+    query, listing = ReadEvents(namespace, path, below or not path, 0, limits.EVENT_PAGE_MAX), Listing(path)
     latest = yield replace(query, after=INT_MAX, limit=1)
     revision = end = min(upto, latest.cursor)
     floor = max(latest.start, (yield replace(query, limit=1)).missed_upto)

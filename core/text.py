@@ -21,6 +21,14 @@ USAGE_HINT_PREFIX: Final = "try: "
 
 _WHOLE_NAMESPACE: Final = "the whole namespace"
 
+_ORDINARY: Final = (
+    r"(?<=\S)\u3000+(?=\S)"
+    r"|(?<=[\u0600-\u0dff])[\u200c\u200d](?=[\u0600-\u0dff])"
+    r"|(?<=[\u2600-\u2bff\ufe0f\U0001f000-\U0001faff])\u200d(?=[\u2600-\u2bff\U0001f000-\U0001faff])"
+)
+"""What Python calls unprintable, but is ordinary spelling and can be seen: a full-width space between words, a joiner
+or half-space in an Arabic or Indic word, and the joiner in an emoji. The dashboard's `format.js` has the same rule."""
+
 _BOMS: Final = {"\ufeff".encode(encoding): encoding for encoding in ("utf-8", "utf-16-le", "utf-16-be")}
 """The byte order marks that some Windows editors and shells write, and the encoding that each one indicates."""
 
@@ -53,7 +61,11 @@ def printable(text: str) -> str:
     >>> print(printable("ends"), printable("\x1b[31m"), printable("10\u202fAM"))
     ends '\x1b[31m' '10\u202fAM'
     """
-    return text if text.isprintable() else repr(text)
+    return text if text.isprintable() or _is_ordinary(text) else repr(text)
+
+
+def _is_ordinary(text: str) -> bool:
+    return re.sub(_ORDINARY, "", text).isprintable()
 
 
 def format_name(path: tuple[str, ...]) -> str:
@@ -62,7 +74,10 @@ def format_name(path: tuple[str, ...]) -> str:
     >>> print(format_name(("a/b",)), format_name(("a", "b")))
     'a/b' ('a', 'b')
     """
-    return repr(path[0] if len(path) == 1 else path) if path else _WHOLE_NAMESPACE
+    text = repr(path[0] if len(path) == 1 else path) if path else _WHOLE_NAMESPACE
+    if "\\" in text and all(map(_is_ordinary, path)):
+        return re.sub(r"\\\\|\\u(....)", lambda match: chr(int(match[1], 16)) if match[1] else match[0], text)
+    return text
 
 
 def format_shell_name(path: tuple[str, ...]) -> str:
@@ -118,7 +133,7 @@ def _is_plain(path: tuple[str, ...]) -> bool:
 
 def quote_text(text: str) -> str:
     """Quote text for a shell. Another user may have chosen it, so no shell may see the quotes end early."""
-    if text.isprintable():
+    if text.isprintable() or _is_ordinary(text):
         # Unlike sh, fish reads a backslash before a quote or another backslash as an escape, even in single quotes.
         return "'" + re.sub(r"'|\\(?=['\\]|$)", r"'\\\g<0>'", text) + "'"
     # Only the $'...' of bash and zsh can spell an invisible character. dash reads a dollar sign and ordinary quotes.

@@ -16,7 +16,7 @@ from ..clock import read_wall_ms
 from ..errors import NotAllowed, expect
 from ..overview import Location
 from ..sansio.spread import formats
-from ..sansio.spread.formats import SHARDS_MAX, Key, MemberData, NewerFormat, Paths, Plan
+from ..sansio.spread.formats import SHARDS_MAX, Key, MemberData, NewerFormat, Paths, Plan, ReplicaId
 from ..sansio.work.job_record import decode_record, to_record_path
 from ..sansio.work.jobs import JobStatus, find_unrecorded_start
 from ..sansio.work.reading import LimitStatus, Reading, Work, sort_work
@@ -203,7 +203,8 @@ class WorkReader:
             if (keys := await self._read_list(namespace, paths, member.data)) is not None:
                 lists[member.data.list_digest] = keys
         claims = await self._read_shards(namespace, paths)
-        facts = SpreadFacts(namespace, paths, plan, members, lists, claims, self._inspector.clock_ms)
+        names = await self._read_names(namespace, paths, plan)
+        facts = SpreadFacts(namespace, paths, plan, members, lists, claims, self._inspector.clock_ms, names)
         return self._judges.setdefault((namespace, paths.root), SpreadJudge()).judge(facts)
 
     async def _read_list(self, namespace: str, paths: Paths, member: MemberData) -> frozenset[Key] | None:
@@ -214,16 +215,31 @@ class WorkReader:
             self._gaps[f"the replicas' lists have more than {LISTED_MAX} shards together"] = None
             return None
         if (keys := self._earlier_lists.get(member.list_digest)) is None:
-            parts = []
-            for part in range(member.list_parts):
-                page = await self._describe(namespace, path := paths.list_part(member.replica, part))
-                parts += [info.data for info in page.claims if info.token and info.path == path]
+            parts = await self._read_parts(namespace, paths, member.replica, range(member.list_parts))
             if formats.digest_list(parts) != member.list_digest:
                 return None
             keys = frozenset(formats.decode_list(parts))
         self._lists[member.list_digest] = keys
         self._listed_count += len(keys)
         return keys
+
+    async def _read_names(self, namespace: str, paths: Paths, plan: Plan) -> list[tuple[str, ...]]:
+        names: list[tuple[str, ...]] = []
+        for replica in plan.namers:
+            if len(names) < SHARDS_MAX:
+                for part in await self._read_parts(namespace, paths, replica, formats.NAME_PARTS):
+                    names += formats.decode_names(part)
+        return names
+
+    async def _read_parts(self, namespace: str, paths: Paths, replica: ReplicaId, numbers: range) -> list[bytes]:
+        """Return the data of these parts, up to the first that is missing."""
+        parts = []
+        for number in numbers:
+            page = await self._describe(namespace, path := paths.list_part(replica, number))
+            if not (found := [info.data for info in page.claims if info.token and info.path == path]):
+                break
+            parts += found
+        return parts
 
     async def _read_shards(self, namespace: str, paths: Paths) -> list[ClaimInfo] | None:
         """Return the claims on a spread's shards. If there are too many to read, record a gap and return None.

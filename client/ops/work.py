@@ -172,8 +172,8 @@ def describe_failures(report: Failures, clock_ms: int) -> str:
 
 
 def describe_unowned(spread: SpreadStatus) -> str:
-    """Name the first few shards without an owner, and count the rest."""
-    names = ", ".join([format_name(path)[:TEXT_MAX] for path in spread.unowned])
+    """Name the shards without an owner, and count those whose names are not known."""
+    names = ", ".join(map(format_name, spread.unowned))
     rest = spread.shards - spread.owned - len(spread.unowned)
     return f"{names} and {rest} more" if rest else names
 

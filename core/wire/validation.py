@@ -246,7 +246,8 @@ def _check_search(search: Search) -> None:
 
 
 def _check_scope(scope: Scope) -> None:
-    _check_optional_location(scope.namespace, scope.path)
+    _check_optional_location(scope.namespace, ())
+    check_path(scope.path)
     _check_range("the length of the time range in ms", scope.duration_ms, 1, INT_MAX)
     _check_range("the end of the time range", scope.end_ms, 0, INT_MAX)
 

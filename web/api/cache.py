@@ -58,8 +58,11 @@ class TtlCache[T]:
         self._entries.clear()
 
 
-async def respond_from(cache: TtlCache[Json], request: Request, fetch: Fetch[Json]) -> Response:
-    """Return the response for the request's URL, and say how old it is."""
-    key = f"{request.scope['path']}?{request.query_params}"
+def get_url_key(request: Request) -> str:
+    return f"{request.scope['path']}?{request.query_params}"
+
+
+async def respond_from(cache: TtlCache[Json], key: str, fetch: Fetch[Json]) -> Response:
+    """Return the response for a key, and say how old it is."""
     body = await cache.get(key, fetch)
     return JSONResponse(body, headers={"Age": str(int(cache.get_age(key)))})

@@ -192,8 +192,14 @@ _BY_OBJECT: Final = {
     "Nodes": {
         "healthy": "Whether the cluster is healthy, as `lessor status` judges it.",
         "leader": "The leader's ID, or null if there is no leader.",
-        "nodes": "The status of each node.",
+        "nodes": "The status of each node that this server's endpoints lead to.",
+        "others": "The other members of the cluster, which this server does not ask.",
         "conditions": "The problems that currently apply.",
+    },
+    "Nodes.others": {
+        "member": "The member's ID.",
+        "endpoint": "The address by which the nodes know it.",
+        "heard": "Whether one of `nodes` has heard from it in the last few seconds.",
     },
     "Overview": {
         "marks": "The number of marks.",
@@ -239,7 +245,7 @@ _BY_OBJECT: Final = {
     "Work.spread": {
         "shards": "The number of shards.",
         "owned": "How many of them a responsive replica holds.",
-        "unowned": "Up to five of the others, each as its path within the spread.",
+        "unowned": "The others, each as its path within the spread. One that is being handed over may be missing.",
         "failing": "How many of their handlers keep failing.",
         "cause": "Why shards are unowned: `capacity`, `unresponsive`, `stuck` or `unlisted`.",
         "replicas": "The replicas, and any other holders of shards.",

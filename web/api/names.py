@@ -13,8 +13,9 @@ from ...client.ops.marks import serialize_name_marks
 from ...client.views import Excerpt, LeaseView
 from ...core import limits
 from ...core.bookkeeping import Listing
+from ...core.text import format_command
 from ..clients import ClientPool
-from .cache import Json, TtlCache, accepts_stale, respond_from
+from .cache import Json, TtlCache, accepts_stale, get_url_key, respond_from
 from .inspection import get_limit
 from .requests import list_name_warnings, parse_target
 from .views import serialize_lease, serialize_name
@@ -39,11 +40,12 @@ class NameApi:
             body = await self._read(namespace, path or (), limit)
             if limit and "breakable" in request.query_params:  # only for the dashboard, so it is undocumented
                 body["breakable"] = await self._select_breakable(namespace, body)
+                body["break_command"] = format_command("break", namespace=namespace)
             body["warnings"] = list_name_warnings(request.query_params.get("name", ""))
             return body, max(0, body["held"] + body["waiting"] - limits.LIST_PAGE_MAX) * CACHE_TTL_PER_CLAIM_S
 
         if limit and accepts_stale(request):
-            return await respond_from(self._cache, request, fetch)
+            return await respond_from(self._cache, get_url_key(request), fetch)
         body, _ = await fetch()
         return JSONResponse(body)
 

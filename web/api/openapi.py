@@ -315,7 +315,11 @@ SCHEMAS: Final[dict[str, Schema]] = {
     ),
     "Condition": _object(name=STRING, level=STRING, node=_nullable(INTEGER), cause=STRING, remedy=STRING),
     "Nodes": _object(
-        healthy=BOOLEAN, leader=_nullable(INTEGER), nodes=_array(_ref("Node")), conditions=_array(_ref("Condition"))
+        healthy=BOOLEAN,
+        leader=_nullable(INTEGER),
+        nodes=_array(_ref("Node")),
+        others=_array(_object(member=INTEGER, endpoint=STRING, heard=BOOLEAN)),
+        conditions=_array(_ref("Condition")),
     ),
     "Overview": _object(
         held=INTEGER,
@@ -640,6 +644,7 @@ def build_spec() -> Schema:
                         NAMESPACE_PARAM,
                         NAME_PARAM,
                         PATH_PARAM,
+                        ("below", FLAG, "Include events for names under this path."),
                         ("limit", _count(limits.EVENT_PAGE_MAX, DEFAULT_EVENTS), "The maximum number of events."),
                         ("cursor", REVISION, "The `next` value of the previous page."),
                     ),

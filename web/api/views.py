@@ -239,6 +239,18 @@ def serialize_node(node: NodeStatus, cluster: ClusterStatus) -> dict[str, Any]:
     }
 
 
+def serialize_other_members(cluster: ClusterStatus) -> list[dict[str, Any]]:
+    """Describe the members that were not asked, as the others see them. This server may be unable to reach them."""
+    if not cluster.responses:
+        return []
+    newest = newest_status(cluster.responses)
+    peers = [status for status in cluster.responses if status.identity == newest.identity]
+    heard = {member.node for status in peers for member in status.members if member.heard}
+    asked = {status.node for status in peers} | {node.endpoint for node in cluster.nodes}
+    others = [member for member in newest.members if asked.isdisjoint((member.node, member.endpoint))]
+    return [{"member": member.node, "endpoint": member.endpoint, "heard": member.node in heard} for member in others]
+
+
 def _serialize_resource(resource: Resource) -> dict[str, Any]:
     count = resource.count if resource.mode == Mode.COUNT else None
     return {"path": list(resource.path), "mode": Mode(resource.mode).name.lower(), "count": count}

@@ -26,7 +26,7 @@ HEADERS: Final = {
     "Cache-Control": "no-cache",  # the scripts change between versions
 }
 
-LOGOUT_FORM: Final = b'<form action="logout" method="post"><button id="log-out">Log out</button></form>'
+LOGOUT_BUTTON: Final = b'<button id="log-out">Log out</button>'
 LOGOUT_PLACEHOLDER: Final = b"<!-- log out -->"
 
 NOT_FOUND_PAGE: Final = """<!doctype html>
@@ -47,7 +47,7 @@ _Endpoint = Callable[[Request], Awaitable[Response]]
 
 def routes(*, show_logout: bool = False) -> list[BaseRoute]:
     root = files(__package__)
-    page = (root / "index.html").read_bytes().replace(LOGOUT_PLACEHOLDER, LOGOUT_FORM if show_logout else b"")
+    page = (root / "index.html").read_bytes().replace(LOGOUT_PLACEHOLDER, LOGOUT_BUTTON if show_logout else b"")
     serve_page, assets = _make_endpoint(page, "text/html"), dict(_list_assets(root / "static", ""))
 
     async def serve_asset(request: Request) -> Response:

@@ -18,7 +18,7 @@ from ..protocol import Protocol
 from ..records import LeaseRecord
 from . import formats
 from .agreement import Agreement
-from .formats import NO_PLAN, REPLICAS_MAX, SHARDS_MAX, Key, MemberData, NewerFormat
+from .formats import NO_PLAN, REPLICAS_MAX, SHARDS_MAX, Key, MemberData, NewerFormat, ReplicaId
 from .host import Host, Terms
 from .plan import Assignment, Member, make_plan
 from .problems import Problems
@@ -179,7 +179,8 @@ class Planner:
         except Malformed:  # no member could have written it
             previous = NO_PLAN
         assignment = make_plan(previous.find_owner, members, first_to_move=self._adopted)
-        data = formats.encode_plan(assignment.owners, [*assignment.owners, *assignment.unowned])
+        listed = [*assignment.owners, *assignment.unowned]
+        data = formats.encode_plan(assignment.owners, listed, _choose_namers(members, assignment))
         if data != register.data:
             yield from _request(operations.write_register(namespace, path, lease.token, data, register.version))
         self._last_round = members, data
@@ -249,6 +250,14 @@ class Planner:
         else:
             cause = f"the replicas' lists together have more than {SHARDS_MAX} shards"
         self._host.warn(f"{count} of {count + len(assignment.owners)} shards have no owner, because {cause}")
+
+
+def _choose_namers(members: list[Member], assignment: Assignment) -> set[ReplicaId]:
+    """Return one replica for each list that has shards without an owner. Only one with a share can be told."""
+    unowned, owners = set(assignment.unowned), set(assignment.owners.values())
+    candidates = [each for each in members if unowned and each.is_responsive and each.replica in owners]
+    by_list = {each.keys: each.replica for each in reversed(candidates)}  # the oldest, which changes least often
+    return {replica for keys, replica in by_list.items() if not unowned.isdisjoint(keys or ())}
 
 
 def _find_replacements(members: list[ClaimInfo]) -> set[int]:

@@ -1,6 +1,6 @@
 """One process's part in a spread, from joining the other replicas to leaving them."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from ....core.errors import BadRequest, LessorError, Malformed
@@ -20,7 +20,6 @@ from .host import Failure, Host, Item, Run, Terms
 from .planner import Planner
 from .problems import Problem, Problems
 from .progress import ProgressWatch
-from .report_size import add_unplanned
 from .shards import Shards
 
 HAND_OVER_MS: Final = 5_000
@@ -31,6 +30,8 @@ FIRST_PLAN_MS: Final = 1_000
 
 RETRY_MS: Final = 1_000
 """The delay after the plan could not be read."""
+
+type _OnError = Callable[[LessorError], None]
 
 
 class Replica:
@@ -46,9 +47,10 @@ class Replica:
         self._failing = FailingHandlers(protocol, terms.paths, progress, warn=host.warn, on_change=self._alarm.set)
         self._shards = Shards(protocol, terms, host, self._problems, self._failing, on_empty=self._alarm.set)
         self._planner = Planner(protocol, terms, host, self._problems, on_error=self._on_error)
-        self._membership = self._make_claim(terms.paths.members, Mode.READ)
+        self._membership = self._make_claim(terms.paths.members, Mode.READ, self._on_error)
         self._member_lease: LeaseRecord | None = None  # the latest that has been granted
         self._list_parts: list[StandingClaim] = []
+        self._name_parts: list[StandingClaim] = []
         self._ready_at_ms: int | None = None
         self._leave_by_ms: int | None = None
         self._read_at_ms: int | None = None  # when to read the plan, or None if it is up to date
@@ -61,15 +63,10 @@ class Replica:
         if self._leave_by_ms is not None:
             return
         parts = formats.encode_list(items)
-        for number in range(len(self._list_parts), len(parts)):
-            self._list_parts.append(self._make_claim(self._terms.paths.list_part(self._terms.replica, number)))
-        while len(self._list_parts) > len(parts):
-            self._list_parts.pop().stop()
-        for claim, data in zip(self._list_parts, parts, strict=True):
-            claim.set_data(data)
-            claim.start()
+        self._store(self._list_parts, parts, 0, self._on_error)
         self._planner.own_list = formats.digest_list(parts), formats.decode_list(parts)
         self._shards.set_items(items)
+        self._name_unplanned()
         self._publish()
         if not self._is_started:
             self._is_started = True
@@ -97,14 +94,31 @@ class Replica:
 
     # --- membership --------------------------------------------------------------------------------------------------
 
-    def _make_claim(self, path: tuple[str, ...], mode: Mode = Mode.WRITE) -> StandingClaim:
+    def _make_claim(self, path: tuple[str, ...], mode: Mode, on_error: _OnError) -> StandingClaim:
         return StandingClaim(
             self._protocol,
             self._terms.make_claim(path, mode=mode),
             subscribe=self._host.subscribe,
             on_change=self._on_membership_change if mode == Mode.READ else lambda _: None,
-            on_error=self._on_error,
+            on_error=on_error,
         )
+
+    def _store(self, claims: list[StandingClaim], parts: list[bytes], first: int, on_error: _OnError) -> None:
+        """Keep one lease in `claims` for each part."""
+        for index in range(len(claims), len(parts)):
+            path = self._terms.paths.list_part(self._terms.replica, first + index)
+            claims.append(self._make_claim(path, Mode.WRITE, on_error))
+        while len(claims) > len(parts):
+            claims.pop().stop()
+        for claim, data in zip(claims, parts, strict=True):
+            claim.set_data(data)
+            claim.start()
+
+    def _name_unplanned(self) -> None:
+        """Only operators read the names, and are told how many are missing, so a refusal is no problem to report."""
+        if not self._is_closing:
+            parts = formats.encode_names(self._shards.list_unplanned())
+            self._store(self._name_parts, parts, formats.NAME_PARTS.start, lambda _: None)
 
     def _publish(self) -> None:
         terms, now_ms = self._terms, self._protocol.now_ms
@@ -114,7 +128,7 @@ class Replica:
             phase = Phase.NEW if self._ready_at_ms is None or now_ms < self._ready_at_ms else Phase.READY
         digest, _ = self._planner.own_list
         member = MemberData(terms.replica, phase, terms.capacity, digest, len(self._list_parts), self._failing.report)
-        self._membership.set_data(add_unplanned(member, self._shards.unplanned, terms.paths).encode())
+        self._membership.set_data(member.encode())
 
     def _on_membership_change(self, lease: LeaseRecord) -> None:
         now_ms, settle_ms, is_first = self._protocol.now_ms, self._terms.settle_ms, self._member_lease is None
@@ -181,6 +195,7 @@ class Replica:
             return
         if self._membership.is_held:
             self._shards.set_plan(plan)
+            self._name_unplanned()
 
     def _continue_leaving(self, leave_by_ms: int) -> None:
         if not self._is_closing:
@@ -190,7 +205,8 @@ class Replica:
                 return
             self._is_closing = True
             self._shards.leave(at_once=True)
-            for stop in (self._membership.stop, *[part.stop for part in self._list_parts], self._planner.stop):
+            claims = self._membership, *self._list_parts, *self._name_parts
+            for stop in (*[claim.stop for claim in claims], self._planner.stop):
                 self._releases += 1
                 stop(self._on_released)
         if self._shards.is_empty and not self._releases and not self._has_left:

@@ -1,6 +1,5 @@
 """Shortens what a replica reports, because the planner reads the data of all members in one response."""
 
-from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
@@ -22,15 +21,6 @@ def shorten(report: Failures, paths: Paths) -> Failures:
         short = replace(report, error=_cut_text(report.error, size), shard=_cut_path(report.shard, size))
         size -= 1
     return short
-
-
-def add_unplanned(member: MemberData, shards: Iterable[tuple[str, ...]], paths: Paths) -> MemberData:
-    """Add those of the shards that fit. A reader identifies a shard by its hash, so no name is cut."""
-    for shard in shards:
-        larger = replace(member, unplanned=(*member.unplanned, shard))
-        if len(larger.encode()) <= _get_room(paths):
-            member = larger
-    return member
 
 
 def _get_room(paths: Paths) -> int:

@@ -6,7 +6,6 @@ Invariants:
 - The shards with a claim or a lease never outnumber the capacity.
 """
 
-import heapq
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -25,7 +24,7 @@ from ..extensions.standing_claim import RELEASE_TIMEOUT_MS
 from ..protocol import Protocol
 from ..records import Acquire, AcquireResult, LeaseRecord
 from .failing import FailingHandlers
-from .formats import NAMED_MAX, NO_PLAN, Key, Plan
+from .formats import NO_PLAN, Key, Plan
 from .host import Failure, Host, Item, Run, Terms
 from .problems import REPEAT_MS, Problem, Problems
 
@@ -77,11 +76,7 @@ class _Slot:
 
 
 class Shards:
-    """Follows the plan. Events only mark a shard for review, and `_step` acts on it in the next tick.
-
-    Attributes:
-        unplanned: the paths of the first few listed shards that the plan gives to nobody, while this replica is full.
-    """
+    """Follows the plan. Events only mark a shard for review, and `_step` acts on it in the next tick."""
 
     def __init__(
         self,
@@ -93,7 +88,6 @@ class Shards:
         *,
         on_empty: Callable[[], None],
     ) -> None:
-        self.unplanned: list[tuple[str, ...]] = []
         self._protocol = protocol
         self._terms = terms
         self._host = host
@@ -121,6 +115,11 @@ class Shards:
     @property
     def is_empty(self) -> bool:
         return not self._slots and not self._releases
+
+    def list_unplanned(self) -> list[tuple[str, ...]]:
+        """Return the listed shards that the plan gives to nobody, if it asks this replica to name them."""
+        items = self._items if self._terms.replica in self._plan.namers else {}
+        return [item.path for key, item in items.items() if self._plan.find_owner(key) is None]
 
     def set_items(self, items: Mapping[Key, Item]) -> None:
         self._items = items
@@ -161,11 +160,6 @@ class Shards:
         for key in self._share:
             if key not in self._slots and self._is_wanted(key):
                 self._slots[key] = _Slot(key, self._items[key])
-        # Every new shard is unplanned for a moment. If there is room, that is not worth a write by each replica.
-        listed = self._items.items() if len(self._share) >= self._terms.capacity else ()
-        self.unplanned = heapq.nsmallest(
-            NAMED_MAX, [item.path for key, item in listed if self._plan.find_owner(key) is None]
-        )
         self._review_all()
 
     def _review_all(self) -> None:

@@ -10,7 +10,6 @@ from ....core.errors import Malformed
 from ....core.value import frozen
 from ....core.wire.results import ClaimInfo
 from ..spread.formats import (
-    NAMED_MAX,
     Failures,
     Key,
     MemberData,
@@ -57,6 +56,7 @@ class SpreadFacts:
     Attributes:
         lists: the members' lists by digest, except those that could not be read.
         claims: the claims that overlap the shards, or None if there were too many to read.
+        names: the paths of unplanned shards, as the replicas have published them.
     """
 
     namespace: str
@@ -66,6 +66,7 @@ class SpreadFacts:
     lists: Mapping[bytes, frozenset[Key]]
     claims: Sequence[ClaimInfo] | None
     clock_ms: int
+    names: Sequence[tuple[str, ...]] = ()
 
 
 @frozen
@@ -86,8 +87,8 @@ class Owner:
 class SpreadStatus:
     """A spread at `clock_ms` on the lease clock. Of its `shards`, responsive replicas hold `owned`.
 
-    `is_listed` is false if it has replicas, but none has published its list. `unowned` has the paths of the first few
-    shards without an owner, as far as they are known.
+    `is_listed` is false if it has replicas, but none has published its list. `unowned` has the paths of the shards
+    without an owner, as far as they are known.
     """
 
     namespace: str
@@ -191,12 +192,12 @@ class SpreadJudge:
 
 
 def _name_shards(facts: SpreadFacts, keys: frozenset[Key]) -> tuple[tuple[str, ...], ...]:
-    """Return the first few paths that have these keys, out of those that are claimed or that a replica reports."""
+    """Return the paths that have these keys, out of those that are claimed or that a replica reports."""
     if not keys or facts.claims is None:  # without the claims, every shard seems to lack an owner
         return ()
     depth = len(facts.paths.shard(()))
-    known = {info.path[depth:] for info in facts.claims}.union(*[member.data.unplanned for member in facts.members])
-    return tuple(sorted([path for path in known if make_key(path) in keys])[:NAMED_MAX])
+    known = {info.path[depth:] for info in facts.claims}.union(facts.names)
+    return tuple(sorted([path for path in known if make_key(path) in keys]))
 
 
 def _find_leases(facts: SpreadFacts) -> dict[Key, ClaimInfo]:

@@ -83,7 +83,8 @@ class TimelineQueries:
         """Return the top paths by losses, then by wait time, then by use, and whether any paths were left out.
 
         Among the paths that have only uses, unrelated ones take precedence over a crowd of siblings.
-        The requested path comes first. The others are sorted by name, so lanes keep their order as the scores change.
+        The requested path comes first, in each namespace that has used it if none is given. The others are sorted by
+        name, so lanes keep their order as the scores change.
         """
         uses: Counter[Key] = Counter()
         losses: Counter[Key] = Counter()
@@ -95,7 +96,10 @@ class TimelineQueries:
                 if not row[TOKEN] or row[OUTCOME] == "granted":
                     waited_ms[_get_key(row)] = waited_ms.get(_get_key(row), 0) + row[END] - row[START] + 1
             yield
-        requested = [(query.scope.namespace, query.scope.path)] if query.scope.path else []
+        namespace, path = query.scope.namespace, query.scope.path
+        requested = [(namespace, path)] if namespace and path else []
+        if path and not namespace:
+            requested = sorted([key for key in uses if key[1] == path])[: query.lanes]
         depth, count, total = len(query.exclude), query.lanes - len(requested), 0
         chosen: list[Key] = []
         for keys in self._meter.split(list(reversed(uses)), cost=2):  # ties go to the more recent path

@@ -76,13 +76,19 @@ def test_the_largest_plan_and_list_fit():
     keys = [formats.make_key((str(number),)) for number in range(formats.SHARDS_MAX)]
     owners = {key: b"%06d" % (index % formats.REPLICAS_MAX) for index, key in enumerate(keys)}
     parts = formats.encode_list(keys)
-    assert max(map(len, [formats.encode_plan(owners, keys), *parts])) <= limits.DATA_BYTES_MAX
+    assert max(map(len, [formats.encode_plan(owners, keys, set(owners.values())), *parts])) <= limits.DATA_BYTES_MAX
     assert formats.decode_list(parts) == tuple(sorted(keys))
     assert formats.REPLICAS_MAX <= limits.LIST_PAGE_MAX
 
 
-def test_unplanned_shards_follow_the_report_where_earlier_releases_ignore_them():
-    member = MemberData(ONE, Phase.READY, 5, b"d", 1, Failures(), (("a",), ("b", "7")))
-    assert member.encode() == dumps([1, ONE, 1, 5, b"d", 1, [0, 0, "", []], [["a"], ["b", "7"]]])
-    assert formats.decode_member(member.encode()) == member
-    assert formats.decode_member(dumps([1, ONE, 1, 5, b"d", 1, [0, 0, "", []], [["a"], [7]]])).unplanned == ()
+def test_what_follows_a_members_report_is_ignored():
+    stored = dumps([1, ONE, 1, 5, b"d", 1, [0, 0, "", []], [["a"], ["b", "7"]]])
+    assert formats.decode_member(stored) == MemberData(ONE, Phase.READY, 5, b"d", 1, Failures())
+
+
+def test_the_names_of_the_most_shards_fit():
+    paths = [(f"{number:0200}",) for number in range(formats.SHARDS_MAX)]
+    parts = formats.encode_names(paths)
+    assert max(map(len, parts)) <= limits.DATA_BYTES_MAX
+    assert [path for part in parts for path in formats.decode_names(part)] == paths
+    assert formats.decode_names(dumps([["a"], [7]])) == formats.decode_names(b"\xff") == []

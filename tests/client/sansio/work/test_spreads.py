@@ -9,7 +9,6 @@ import pytest
 from lessor.client.ops.work import advise, describe_unowned, serialize_work, summarize
 from lessor.client.sansio.spread import formats
 from lessor.client.sansio.spread.formats import Failures, MemberData, Phase
-from lessor.client.sansio.spread.report_size import MEMBER_BYTES_MAX
 from lessor.client.sansio.work.spreads import PATIENCE_MS
 from lessor.client.sync import work_reader
 from lessor.client.sync.work_reader import WorkReader
@@ -76,23 +75,25 @@ def test_too_little_capacity_is_proved_by_one_reading_until_a_replica_is_added(f
     assert read_once(fleet).state == "ok"
 
 
-def test_the_first_few_shards_without_an_owner_are_named_until_they_have_one(fleet):
-    fleet.start(1, capacity=4)
+def test_the_shards_without_an_owner_are_named_once_until_they_have_one(fleet):
+    def list_name_parts():
+        paths = [claim.resources[0].path for claim in fleet.claims()]
+        return [path for path in paths if "lists" in path and int(path[-1]) in formats.NAME_PARTS]
+
+    fleet.start(2, capacity=2)
     spread = read_once(fleet)
-    assert len(spread.unowned) == formats.NAMED_MAX
+    assert (len(spread.unowned), len(list_name_parts())) == (8, 1)
     held = {claim.resources[0].path for claim in fleet.claims()}
     assert held.isdisjoint(map(PATHS.shard, spread.unowned))
-    assert describe_unowned(spread).endswith("' and 3 more")
+    assert describe_unowned(replace(spread, unowned=spread.unowned[:5])).endswith("' and 3 more")
     fleet.start(2, capacity=4)
-    spread = read_once(fleet)
-    assert (spread.unowned, {each.data.unplanned for each in spread.owners}) == ((), {()})
+    assert (read_once(fleet).unowned, list_name_parts()) == ((), [])
 
 
-def test_long_names_of_unowned_shards_stay_within_a_members_room(fleet):
-    fleet.start(1, [letter * 90 for letter in "abcdef"], capacity=1)
-    spread = read_once(fleet)
-    assert [len(name) for (name,) in spread.unowned] == [90, 90]
-    assert len(spread.owners[0].data.encode()) <= MEMBER_BYTES_MAX
+def test_the_unowned_shards_of_different_lists_are_all_named(fleet):
+    fleet.start(1, [letter * 900 for letter in "abcdef"], capacity=1)
+    fleet.start(2, range(6), capacity=1)
+    assert sorted(len(name) for (name,) in read_once(fleet).unowned) == [1] * 4 + [900] * 5
 
 
 def test_spare_capacity_does_not_help_shards_that_its_replica_does_not_list(fleet):

@@ -4,7 +4,6 @@ import { pathsEqual, pathsOverlap } from "../lib/paths.js";
 import { poll } from "../lib/poll.js";
 import { lockUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
-import { getClaimAge } from "../timeline/ages.js";
 import { describePool, describeSilence } from "./lease-columns.js";
 import { emptyState, whenLoaded } from "./panel.js";
 import { holderLink, join, lockLink, plainText } from "./values.js";
@@ -29,7 +28,7 @@ export function blockerChain(claim, { limit = Infinity, lock } = {}) {
     const wanted = html`${lease.any_of ? `${describePool(lease.any_of)}: ` : nothing}${join(names, ", ")}`;
     return html`
       <div class="chain">
-        <p><b>${holderLink(lease)}</b> has waited <b>${formatDuration(getClaimAge(lease))}</b> for ${wanted}</p>
+        <p><b>${holderLink(lease)}</b> has waited <b>${formatDuration(lease.held_for)}</b> for ${wanted}</p>
         <ol>${blockers.slice(0, limit).map(renderBlocker)}</ol>
         ${remainder(lease, blockers.length - limit, complete)}
       </div>
@@ -55,7 +54,7 @@ function renderBlocker(blocker) {
     host && html`host <b>${host}</b>`,
     reason === "marked"
       ? `ends in ${formatDuration(lease.expires_in)}`
-      : lease && `${state} for ${formatDuration(getClaimAge(lease))}`,
+      : lease && `${state} for ${formatDuration(lease.held_for)}`,
     lease && describeSilence(lease),
     pins.length > 0 && `pinned by ${pins.map(escapeInvisible).join(", ")}`,
     closed_for && `${formatDuration(closed_for)} left`,

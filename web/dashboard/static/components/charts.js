@@ -20,8 +20,8 @@ const CHARTS = [
     id: "grants",
     title: "Grants per second",
     series: { grants_per_second: "grants" },
-    total: (_, data) => getAverageRate(data),
-    caption: (peak) => `on average, peak ${formatNumber(peak)}`,
+    total: (_, data) => data.average,
+    caption: (peak, { average }) => `on average, peak ${formatNumber(Math.max(peak, average || 0))}`,
     format: formatNumber,
   },
   {
@@ -44,7 +44,7 @@ const CHARTS = [
 
 /** `scope` selects a namespace, a name, or everything. */
 export function pollActivity(scope) {
-  const query = buildQuery({ ...scope, ...rangeQuery(), buckets: BUCKETS });
+  const query = buildQuery({ ...scope, ...rangeQuery(), buckets: BUCKETS, aligned: 1 });
   return poll(`activity?${query}`, { key: `activity ${buildQuery(scope)}` });
 }
 
@@ -58,9 +58,13 @@ export function countGrants({ time_ms, step, grants_per_second, history_start_ms
   });
 }
 
-function getAverageRate(data) {
+/** Add the `average` rate. Spread a partial bucket's grants over its whole length, or a few would make a false peak. */
+function settleRates(data) {
   const buckets = countGrants(data);
-  return (1000 * sum(buckets.map(({ grants }) => grants))) / sum(buckets.map(({ start, end }) => end - start));
+  const average = (1000 * sum(buckets.map(({ grants }) => grants))) / sum(buckets.map(({ start, end }) => end - start));
+  const rates = buckets.map(({ grants }) => grants / data.step);
+  const grants_per_second = data.grants_per_second.map((rate) => (rate === null ? null : rates.shift()));
+  return { ...data, average, grants_per_second };
 }
 
 /** Render one card per chart. */
@@ -73,7 +77,7 @@ export function activityCharts(scope) {
     card(
       chart.id,
       chart.title,
-      whenLoaded(activity, (data) => renderChart(chart, data)),
+      whenLoaded(activity, (data) => renderChart(chart, settleRates(data))),
       period,
     ),
   );
@@ -101,14 +105,16 @@ function renderChart({ title, series, total, caption, format }, data) {
     `;
   };
   return html`
-    <p class="figure"><b>${values.length ? format(total(values, data)) : "–"}</b> ${caption(peak)}</p>
+    <p class="figure"><b>${values.length ? format(total(values, data)) : "–"}</b> ${caption(peak, data)}</p>
     <div class="plot">
       <div class="y-axis"><span>${peak ? format(peak) : nothing}</span><span>0</span></div>
       <svg class="chart" viewBox="0 0 ${data.time_ms.length} ${HEIGHT}" preserveAspectRatio="none" role="img"
         aria-label="${title} over time, peaking at ${format(peak)}">
         ${data.time_ms.map(renderBucket)}
       </svg>
-      <div class="x-axis"><time>${formatTime(data.start_ms)}</time><time>${formatTime(data.end_ms)}</time></div>
+      <div class="x-axis">
+        <time>${formatTime(data.start_ms)}</time><time>${formatTime(Math.min(data.end_ms, data.now_ms))}</time>
+      </div>
     </div>
     <p class="chart-legend">${keys.map((key) => html`<span><i class=${key}></i>${series[key]}</span>`)}</p>
   `;

@@ -1,5 +1,6 @@
 // Modal forms. They live outside the page's template, so live updates never touch them.
 import { html, nothing, render } from "../lib/view.js";
+import { message, plainText } from "./values.js";
 
 /**
  * Show a form with the button `action`. `submit` receives its fields; the dialog closes if it succeeds, and shows the
@@ -31,9 +32,9 @@ export function showDialog({ id, title, content, action, isRequired = false, sub
     const doubt = isInDoubt && !isRequired ? "The request may have taken effect, or still may." : nothing;
     const form = html`
       <form @submit=${onSubmit}>
-        <h2 id="${id}-title">${title}</h2>
+        <h2 id="${id}-title">${plainText(title)}</h2>
         <fieldset ?disabled=${isPending}>${content}</fieldset>
-        <p class="error" role="alert">${error || nothing}</p>
+        <p class="error" role="alert">${error ? message(error) : nothing}</p>
         <p class="progress" role="status">${isPending ? "Sent. Waiting for the response…" : doubt}</p>
         <footer>
           ${isPending || isRequired ? nothing : dismiss}
@@ -46,6 +47,8 @@ export function showDialog({ id, title, content, action, isRequired = false, sub
   dialog.oncancel = (event) => void (state.isPending && event.preventDefault());
   // Browsers let a second Escape through, whatever the page says.
   dialog.onclose = () => (state.isPending ? dialog.showModal() : dialog.remove());
+  // Otherwise Back would leave the form on top of another page.
+  addEventListener("popstate", () => void (isRequired || close()), { once: true });
   update({});
   document.body.append(dialog);
   dialog.showModal();

@@ -1,6 +1,6 @@
 // Filter controls. Each edits the URL parameter `name`, and is returned as { name, control }.
 // A filter that does not pass its value to the API unchanged also has a `query` of API parameters.
-import { escapeInvisible } from "../lib/format.js";
+import { escapeInvisible, unescapeInvisible } from "../lib/format.js";
 import { getParam, navigate, replaceParams, urlWith } from "../lib/router.js";
 import { hasMatchIn, nameSearchQuery, pollNamespaces } from "../lib/search.js";
 import { html, repeat } from "../lib/view.js";
@@ -11,7 +11,7 @@ export function textFilter(name, label) {
     <input type="search" name=${name} placeholder=${label} aria-label=${label}
       .value=${getParam(name)} @input=${onInput}>
   `;
-  return { name, control };
+  return { name, control, query: { [name]: unescapeInvisible(getParam(name)) } };
 }
 
 /** `kind` is the API's list that is searched. */

@@ -15,6 +15,12 @@ export function pollCluster() {
   return poll("nodes", { intervalMs: INTERVAL_MS, needsLeader: false });
 }
 
+/** Count all members, including those that are not among the server's endpoints. */
+export function countNodes({ nodes, others }) {
+  const states = [...nodes.map((node) => !node.error), ...others.map((member) => member.heard)];
+  return { up: states.filter(Boolean).length, total: states.length };
+}
+
 export function statusBadge({ data, error, isStale, isUnanswered }) {
   if (error) return levelBadge("fault", error.status === 401 ? "not logged in" : "disconnected");
   if (isUnanswered) return levelBadge("fault", "no response");
@@ -25,10 +31,10 @@ export function statusBadge({ data, error, isStale, isUnanswered }) {
   const leader = `leader: node ${data.leader}`;
   const countConditions = (level) => data.conditions.filter((condition) => condition.level === level).length;
   const [faults, warnings] = ["fault", "warning"].map(countConditions);
-  const nodesDown = data.nodes.filter((node) => node.error).length;
+  const { up, total } = countNodes(data);
   if (faults) return levelBadge("fault", `${formatCount(faults, "fault")} · ${leader}`);
   if (findMissingRight()) return levelBadge("warning", `missing right · ${leader}`);
-  if (nodesDown) return levelBadge("warning", `${formatCount(nodesDown, "node")} down · ${leader}`);
+  if (up < total) return levelBadge("warning", `${formatCount(total - up, "node")} down · ${leader}`);
   if (warnings) return levelBadge("warning", `${formatCount(warnings, "warning")} · ${leader}`);
   return levelBadge("good", html`cluster healthy<span class="optional"> · ${leader}</span>`);
 }

@@ -2,7 +2,6 @@
 import { formatCount, formatDuration } from "../lib/format.js";
 import { lockUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
-import { getClaimAge } from "../timeline/ages.js";
 import { holderLink, lockLink, modeBadge, payload } from "./values.js";
 
 export const claimKey = (lease) => lease.claim;
@@ -11,7 +10,7 @@ export const NAME = { title: "Name", cell: renderName };
 export const HOLDER = { title: "Holder", cell: renderHolder };
 export const MODE = { title: "Mode", cell: (lease) => modeBadge(lease) };
 export const TOKEN = { title: "Token", type: "number", cell: (lease) => lease.token ?? nothing };
-export const HELD_FOR = { title: "Held for", type: "number", cell: (lease) => formatDuration(getClaimAge(lease)) };
+export const HELD_FOR = { title: "Held for", type: "number", cell: (lease) => formatDuration(lease.held_for) };
 export const EXPIRY = {
   title: "Expires in",
   type: "number",

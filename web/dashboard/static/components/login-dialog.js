@@ -1,6 +1,12 @@
 import { request } from "../lib/api.js";
 import { html } from "../lib/view.js";
 import { showDialog } from "./dialog.js";
+import { forgetLogout } from "./logout.js";
+
+async function logIn(token) {
+  await request("login", { body: { token } });
+  forgetLogout();
+}
 
 /** Use the login code in the link that `lessor web` printed, and remove it from the URL. Return whether it worked. */
 export async function logInFromLink() {
@@ -8,16 +14,18 @@ export async function logInFromLink() {
   if (!code) return false;
   history.replaceState(null, "", location.pathname + location.search);
   try {
-    await request("login", { body: { token: code } });
+    await logIn(code);
     return true;
   } catch {
     return false; // the browser is either logged in already, or will be prompted after its next request
   }
 }
 
-/** Prompt for the access token, and reload the page once it is accepted. */
-export function showLoginDialog() {
-  if (document.getElementById("login")) return;
+/** Prompt for the access token until the server accepts this browser, which may be through a login in another tab. */
+export function updateLoginDialog(isAccepted) {
+  const dialog = document.getElementById("login");
+  if (isAccepted) dialog?.close();
+  if (isAccepted || dialog) return;
   showDialog({
     id: "login",
     title: "Log in",
@@ -28,7 +36,7 @@ export function showLoginDialog() {
     action: { text: "Log in", style: "primary" },
     isRequired: true,
     async submit({ token }) {
-      await request("login", { body: { token } });
+      await logIn(token);
       location.reload();
     },
   });

@@ -1,18 +1,18 @@
 // Marks: names, or units of a rate limit, that stay taken until a set time although nobody holds them.
-import { escapeInvisible, formatCount, formatDuration, formatPath } from "../lib/format.js";
+import { formatCount, formatDuration } from "../lib/format.js";
 import { poll, refreshAll } from "../lib/poll.js";
 import { getParam, urlWith } from "../lib/router.js";
 import { buildQuery } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
-import { requestBreak } from "./break-dialog.js";
+import { describeTarget, REASON, requestBreak } from "./break-dialog.js";
 import { showDialog } from "./dialog.js";
 import { card, whenLoaded } from "./panel.js";
 import { table } from "./table.js";
-import { lockLink } from "./values.js";
+import { lockLink, nameText } from "./values.js";
 
 const COLUMNS = [
   { title: "Name", cell: (mark) => lockLink(mark) },
-  { title: "Set by", cell: (mark) => escapeInvisible(mark.holder) },
+  { title: "Set by", cell: (mark) => nameText(mark.holder) },
   { title: "Units", type: "number", cell: (mark) => mark.units ?? nothing },
   { title: "Age", type: "number", cell: (mark) => formatDuration(mark.set_ago) },
   { title: "Ends in", type: "number", cell: (mark) => formatDuration(mark.ends_in) },
@@ -33,7 +33,7 @@ export function marksPage() {
 
 export function markVerdict(mark, canClear) {
   return html`
-    <p class="verdict">Marked by <bdi>${escapeInvisible(mark.holder)}</bdi> ${formatDuration(mark.set_ago)} ago.</p>
+    <p class="verdict">Marked by ${nameText(mark.holder)} ${formatDuration(mark.set_ago)} ago.</p>
     <p>
       Nobody holds the name, but it stays taken for another ${formatDuration(mark.ends_in)}.
       ${canClear ? html`<button class="break" @click=${() => showClearDialog(mark)}>Clear…</button>` : nothing}
@@ -47,16 +47,17 @@ export function describeRateLimit({ units, waiting, per, next_free_in }) {
 }
 
 export function describeQuota({ period, units, resets_in }) {
-  return `Quota: ${formatCount(units, "unit")} used in the period ${period}. It resets in ${formatDuration(resets_in)}.`;
+  const used = `${formatCount(units, "unit")} used in the period ${period}`;
+  return `Quota: ${used}. It resets in ${formatDuration(resets_in)}.`;
 }
 
-function showClearDialog({ path, token }) {
+function showClearDialog({ namespace, path, token }) {
   showDialog({
     id: "break",
-    title: `Clear the mark on ${formatPath(path)}?`,
+    title: `Clear the mark on ${describeTarget(namespace, [{ path }])}?`,
     content: html`
       <p>The work that it stands for can then run again.</p>
-      <label>Reason <input name="reason" maxlength="500" autocomplete="off" required></label>
+      <label>Reason ${REASON}</label>
     `,
     action: { text: "Clear mark", style: "danger" },
     async submit({ reason }) {

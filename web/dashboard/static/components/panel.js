@@ -1,6 +1,7 @@
 // Cards, and the loading, empty and error states of their content.
 import { formatTime } from "../lib/format.js";
 import { html, nothing } from "../lib/view.js";
+import { message } from "./values.js";
 
 export function card(id, title, content, aside = nothing) {
   return html`
@@ -18,7 +19,8 @@ export function emptyState(text) {
 /** Render a poller's data with `view`. Data that could not be refreshed stays visible, but is marked as stale. */
 export function whenLoaded({ data, error, isStale, isReused, updatedAt }, view) {
   if (error?.status === 403) return html`<p class="empty error">Not available to this key.</p>`; // a banner says why
-  if (!data) return error ? html`<p class="empty error">Not available: ${error.message}</p>` : emptyState("Loading…");
+  if (!data && !error) return emptyState("Loading…");
+  if (!data) return html`<p class="empty error">Not available: ${message(error.message)}</p>`;
   const note = isStale
     ? html`<p class="stale-note" title=${error?.message ?? nothing}>Not updated since ${formatTime(updatedAt)}</p>`
     : nothing;

@@ -1,24 +1,22 @@
 // The verdict on a name that nobody holds. Any name can be locked, so a mistyped one would otherwise look free.
-import { escapeInvisible } from "../lib/format.js";
+import { findUses, pollHistory } from "../lib/history.js";
 import { possiblePaths } from "../lib/paths.js";
 import { poll } from "../lib/poll.js";
-import { buildQuery, lockKey } from "../lib/urls.js";
+import { navigate } from "../lib/router.js";
+import { buildQuery, lockKey, lockUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
-import { MAX_LANES, MAX_SPAN_MS } from "../timeline/range.js";
 import { pollParentSpreads, shardVerdict } from "../work/shards.js";
 import { emptyState } from "./panel.js";
-import { describedLockLink } from "./values.js";
+import { describedLockLink, nameText } from "./values.js";
 
-/** These queries scan the whole history or all leases, so they are repeated less often than others. */
+/** These queries scan all leases or namespaces, so they are repeated less often than others. */
 const INTERVAL_MS = 10_000;
 const ROWS_FETCHED = 200;
 const MAX_SIMILAR_NAMES = 8;
 
 const pollSlowly = (route, params) =>
   poll(`${route}?${buildQuery(params)}`, { intervalMs: INTERVAL_MS, isOptional: true });
-const pollHistory = (scope) => pollSlowly("timeline", { ...scope, window: MAX_SPAN_MS / 1000, lanes: MAX_LANES });
 const isUsed = (lane) => lane.intervals.length > 0;
-const isHeld = (lane) => lane.intervals.some(({ kind, end_ms }) => kind === "hold" && end_ms === null);
 
 /**
  * `isKnown` is true if the caller already has evidence that the name has been used.
@@ -36,7 +34,7 @@ export function unheldVerdict(lock, isKnown, mayBeWork) {
       : html`
           <p class="verdict">${mayBeWork ? "Nobody holds this name." : "There is no record of this name."}</p>
           <p>It has no holders, waiters or retained history. Check its spelling and its namespace.</p>
-          ${namespaceNote(lock.namespace)}
+          ${namespaceNote(lock.namespace)} ${namespaceForm(lock)}
         `;
   return html`${verdict}${similarNames(lock)}`;
 }
@@ -48,9 +46,23 @@ function namespaceNote(name) {
   if (!data || data.namespaces.some(({ created, claims }) => created || claims)) return nothing;
   return html`
     <p>
-      The namespace <b><bdi>${escapeInvisible(name)}</bdi></b> has not been created, and nothing is held in it.
+      The namespace <b>${nameText(name)}</b> has not been created, and nothing is held in it.
       <a href="namespaces">See all namespaces</a>.
     </p>
+  `;
+}
+
+/** A name's events outlast its place in the timeline, by which namespaces and names are suggested. */
+function namespaceForm({ path }) {
+  const onSubmit = (event) => {
+    event.preventDefault();
+    navigate(lockUrl({ namespace: event.target.elements.other.value.trim(), path }));
+  };
+  return html`
+    <form id="elsewhere" class="filters" @submit=${onSubmit}>
+      <input name="other" placeholder="Another namespace" aria-label="Another namespace" required>
+      <button>Look there</button>
+    </form>
   `;
 }
 
@@ -68,20 +80,12 @@ function similarNames(lock) {
 function findSimilarNames(lock) {
   const text = lock.path.join("/");
   const spelling = normalize(lock.path);
-  // The search and the ranked lanes are both truncated, so look up the most likely mistake directly.
-  const respelled = possiblePaths(text)
-    .map((path) => ({ ...lock, path }))
-    .filter((other) => lockKey(other) !== lockKey(lock))
-    .flatMap((other) => {
-      const lanes = pollHistory(other).data?.lanes ?? [];
-      return lanes.some(isUsed) ? [{ ...other, isHeld: lanes.some(isHeld) }] : [];
-    });
   const leases = pollSlowly("leases", { search: spelling, sort: "name", limit: ROWS_FETCHED }).data?.leases ?? [];
   const claimed = leases.flatMap(({ namespace, resources, waiting }) =>
     resources.map(({ path }) => ({ namespace, path, isHeld: !waiting })),
   );
-  const past = (pollHistory({}).data?.lanes ?? []).map((lane) => ({ ...lane, isHeld: isHeld(lane) }));
-  const similar = [...respelled, ...claimed, ...past]
+  const past = findUses([...new Set([text, spelling])].filter(Boolean).flatMap(possiblePaths));
+  const similar = [...claimed, ...past]
     .filter((other) => normalize(other.path) === spelling && lockKey(other) !== lockKey(lock))
     .sort((a, b) => b.isHeld - a.isHeld);
   return [...Map.groupBy(similar, lockKey).values()].map(([first]) => first);

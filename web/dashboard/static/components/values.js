@@ -24,22 +24,27 @@ export function join(parts, separator) {
   return parts.map((part, index) => html`${index ? separator : ""}${part}`);
 }
 
-/** Render a sentence that may contain users' text. Its own spaces are single, but it may begin or end with one. */
+/** Render text that may contain names, whose spaces must not collapse. */
 export function plainText(text) {
-  return text.replace(/ {2,}/g, escapeInvisible);
+  return html`<span class="verbatim">${text}</span>`;
 }
 
-/** Render a message from the nodes, in which lessor's commands are quoted with backticks. Others may be in a name. */
+/** Render a message in which commands and options are quoted with backticks. Others may be in a name. */
 export function message(text) {
-  const parts = text.split(/(?<![^\s(])`(lessor [^`]+)`(?!\w)/);
+  const parts = text.split(/(?<![^\s(])`(lessor [^`]+|[\w ./=<>-]+)`(?!\w)/);
   return parts.map((part, index) => (index % 2 ? html`<code>${part}</code>` : plainText(part)));
+}
+
+/** Render a name that is not a link. */
+export function nameText(text) {
+  return html`<bdi>${escapeInvisible(text)}</bdi>`;
 }
 
 /** Render a holder, linked to its session if it has one. */
 export function holderLink({ holder, session }) {
   return session
     ? html`<a class="quiet" href=${pageUrl("session", { id: session })}>${escapeInvisible(holder)}</a>`
-    : html`<bdi>${escapeInvisible(holder)}</bdi>`;
+    : nameText(holder);
 }
 
 export function modeBadge(claim) {

@@ -10,7 +10,8 @@ const GET_OPTIONS = { headers: { "Cache-Control": "max-stale", "Lessor-Fail-Fast
 
 const MAY_NOT_SEE = "the key of lessor web may not see it";
 
-let handleUnauthorized = () => {};
+let handleAccess = () => {};
+let refusedAt = 0;
 
 export class ApiError extends Error {
   /** `status` is the HTTP status, or 0 if there was no response. `isIndefinite` means that it may yet take effect. */
@@ -22,8 +23,9 @@ export class ApiError extends Error {
   }
 }
 
-export function onUnauthorized(callback) {
-  handleUnauthorized = callback;
+/** `callback` is told whether the server accepts this browser. */
+export function onAccess(callback) {
+  handleAccess = callback;
 }
 
 /** Return the parsed response, or throw an ApiError. Uses POST if there is a body. */
@@ -35,13 +37,16 @@ export async function request(url, options) {
 export async function requestWithAge(url, { body, signal, priority = body ? "high" : "low" } = {}) {
   const options = body ? { method: "POST", body: JSON.stringify(body) } : GET_OPTIONS;
   const signals = [AbortSignal.timeout(TIMEOUT_MS), signal].filter(Boolean);
+  const sentAt = performance.now();
   let response;
   try {
     response = await fetch(url, { ...options, priority, signal: AbortSignal.any(signals) });
   } catch {
     throw new ApiError("cannot reach lessor web", 0, true);
   }
-  if (response.status === 401) handleUnauthorized();
+  if (response.status === 401) refusedAt = performance.now();
+  // A response to an earlier request says nothing about the present.
+  if (response.status === 401 || (response.ok && !body && sentAt > refusedAt)) handleAccess(response.ok);
   if (response.headers.has("Lessor-Refused")) throw new ApiError(MAY_NOT_SEE, 403, false, "not_allowed");
   const result = await response.json().catch(() => null); // a proxy's error page is not JSON
   if (response.ok && result) return { data: result, ageMs: 1000 * Number(response.headers.get("Age")) };

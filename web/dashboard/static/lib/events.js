@@ -8,7 +8,8 @@ const RECONNECT_INTERVAL_MS = 5000;
 /**
  * Return an object with the name's latest `events`, newest first. `hasGaps` is set if older ones are gone,
  * `isLoading` while older ones may still be found, and `isInterrupted` while events cannot be received.
- * If `hasOlder` is set, `showOlder` adds another page.
+ * If `hasOlder` is set, `showOlder` adds another page. After that, or after `pause`, the rows stay where they are, and
+ * later events are only counted in `newerCount` until `showNewer` is called.
  */
 export function followEvents(query) {
   return retain(`events ${query}`, () => new EventLog(query));
@@ -19,6 +20,9 @@ class EventLog {
   hasGaps = false;
   isLoading = true;
   isInterrupted = false;
+  newerCount = 0;
+  /** The latest events that are held back, newest first, or null unless the log is paused. */
+  #newer = null;
   #query;
   #limit = PAGE_SIZE;
   /** Where the stream resumes, or null until the first page has arrived. */
@@ -40,7 +44,19 @@ class EventLog {
     return this.#cursor !== null && !this.isLoading;
   }
 
+  pause = () => {
+    this.#newer ??= [];
+  };
+
+  showNewer = () => {
+    this.events.unshift(...(this.#newer ?? []));
+    [this.#newer, this.newerCount, this.#limit] = [null, 0, PAGE_SIZE];
+    this.#trim();
+    redraw();
+  };
+
   showOlder = () => {
+    this.pause();
     this.#limit += PAGE_SIZE;
     this.isLoading = true;
     this.#sync();
@@ -101,14 +117,16 @@ class EventLog {
     this.#listen("reset", () => {
       // The stream replays another cluster's history from its start.
       this.#stopFetching();
-      this.events = [];
+      [this.events, this.#newer, this.newerCount] = [[], null, 0];
       this.#cursor = null;
       this.hasGaps = false;
     });
     this.#listen("event", (event) => {
       if (event.kind === "renewed") return; // renewals would drown out everything else
-      this.events.unshift(event);
-      this.#trim();
+      (this.#newer ?? this.events).unshift(event);
+      if (!this.#newer) return this.#trim();
+      this.newerCount += 1;
+      this.#newer.splice(PAGE_SIZE + 1); // `showNewer` drops the extra one, and continues from it
     });
   }
 

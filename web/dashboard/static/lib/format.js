@@ -52,20 +52,39 @@ export function formatTime(timeMs) {
   return isToday ? formatClock(timeMs) : `${formatDay(timeMs)}, ${formatClock(timeMs)}`;
 }
 
-/** Format a single-segment path as a plain name, and any other path as /users/42. */
+/** Format a path as /users/42, and a single segment as it is, or in quotes if it could be taken for a path. */
 export function formatPath(path) {
-  return escapeInvisible(path.length === 1 ? path[0] : `/${path.join("/")}`);
+  if (path.length === 1) return path[0].includes("/") ? `'${escapeInvisible(path[0])}'` : escapeInvisible(path[0]);
+  return escapeInvisible(`/${path.map((segment) => segment.replace(/[\\/]/g, "\\$&")).join("/")}`);
 }
+
+/** The first group is ordinary spelling, as in `core/text.py`. The rest cannot be seen, or looks like a plain space. */
+const INVISIBLE = new RegExp(
+  String.raw`((?<=\S)\u3000+(?=\S)|(?<=[\u0600-\u0dff])[\u200c\u200d](?=[\u0600-\u0dff])` +
+    String.raw`|(?<=[\u2600-\u2bff\ufe0f\u{1f000}-\u{1faff}])\u200d(?=[\u2600-\u2bff\u{1f000}-\u{1faff}]))` +
+    String.raw`|(?! )[\p{C}\p{Z}]|^ | $`,
+  "gu",
+);
+const ESCAPE = /\\(?:x[\da-f]{2}|u(?!d[89a-f])[\da-f]{4}|U00(?:0[\da-f]|10)[\da-f]{4})/g;
 
 /**
  * Escape what would make two names look alike or reorder the text around them, in the notation of the CLI.
- * That includes every space that a browser would collapse or drop.
+ * Several spaces in a row stay, so put the result in a link, a `bdi` or `plainText`, where they do not collapse.
  */
 export function escapeInvisible(text) {
-  return text.replace(/(?! )[\p{C}\p{Z}]|(?<=^| ) | (?= |$)/gu, (character) => {
+  const protect = (found) => (unescapeInvisible(found) === found ? found : `\\x5c${found.slice(1)}`);
+  return text.replace(ESCAPE, protect).replace(INVISIBLE, (character, ordinary) => {
     const code = character.codePointAt(0);
     const [prefix, digits] = code > 0xffff ? ["U", 8] : code > 0xff ? ["u", 4] : ["x", 2];
-    return `\\${prefix}${code.toString(16).padStart(digits, "0")}`;
+    return ordinary ?? `\\${prefix}${code.toString(16).padStart(digits, "0")}`;
+  });
+}
+
+/** Undo `escapeInvisible`. Other backslashes, as in bin\x64, are text. */
+export function unescapeInvisible(text) {
+  return text.replace(ESCAPE, (escape) => {
+    const character = String.fromCodePoint(parseInt(escape.slice(2), 16));
+    return /[\p{C}\p{Z}\\]/u.test(character) ? character : escape;
   });
 }
 

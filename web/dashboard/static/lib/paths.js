@@ -2,8 +2,13 @@
 
 /** Return the paths that text could mean: users/42 is a path with two segments, or a plain name with a slash. */
 export function possiblePaths(text) {
-  const segments = text.split("/").filter(Boolean);
+  const segments = splitPath(text);
   return segments.length && text.includes("/") ? [segments, [text]] : [[text]];
+}
+
+/** Split a path as `formatPath` prints it, where a backslash protects a slash or another backslash. */
+export function splitPath(text) {
+  return (text.match(/(?:\\[\\/]|[^/])+/g) ?? []).map((segment) => segment.replace(/\\([\\/])/g, "$1"));
 }
 
 /** Return whether one path equals or contains the other. */

@@ -1,4 +1,6 @@
 // Lets the user search for a name in any form in which it is printed: /users/42, 'users/42' or staging: report.
+import { unescapeInvisible } from "./format.js";
+import { splitPath } from "./paths.js";
 import { poll } from "./poll.js";
 import { getParam } from "./router.js";
 import { buildQuery } from "./urls.js";
@@ -16,7 +18,7 @@ export function pollNamespaces() {
  */
 export function parseSearch() {
   const text = getParam("search").trim();
-  const unquote = (name) => name.replace(/^(['"])(.+)\1$/s, "$2");
+  const unquote = (name) => unescapeInvisible(name.replace(/^(['"])(.+)\1$/s, "$2"));
   const [, namespace, name] = text.match(/^([^'"]+?): +(.*)$/s) ?? [];
   const isAllowed = namespace && ["", namespace].includes(getParam("namespace"));
   const exists = pollNamespaces().data?.namespaces.some((row) => row.name === namespace);
@@ -29,7 +31,8 @@ export function parseSearch() {
  */
 export function nameSearchQuery(hasMatch) {
   const { whole, split } = parseSearch();
-  const toSearch = (name) => name.replace(/^\/(?=.)/, ""); // the API matches paths without their leading slash
+  // The API matches a path without its leading slash and its escapes.
+  const toSearch = (name) => (/^\/.*\\[\\/]/s.test(name) ? splitPath(name).join("/") : name.replace(/^\/(?=.)/, ""));
   return split && !hasMatch(toSearch(whole))
     ? { namespace: split.namespace, search: toSearch(split.name) }
     : { search: toSearch(whole) };

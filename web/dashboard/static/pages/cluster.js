@@ -2,7 +2,7 @@
 import { findingsTable, pollCluster } from "../components/health.js";
 import { card, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
-import { levelBadge } from "../components/values.js";
+import { levelBadge, message } from "../components/values.js";
 import { formatCount, formatDuration, formatNumber, formatSize } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { html, nothing } from "../lib/view.js";
@@ -31,14 +31,13 @@ const COLUMNS = [
 
 export function clusterPage() {
   // Findings from before an outage or a recovery must not be shown beside the nodes as they are now.
-  const { leader, nodes = [] } = pollCluster().data ?? {};
-  const key = `doctor ${leader} ${nodes.map((node) => !node.error)}`;
+  const { leader, nodes = [], conditions = [] } = pollCluster().data ?? {};
+  const key = `doctor ${leader} ${nodes.map((node) => !node.error)} ${conditions.map(({ name, node }) => name + node)}`;
   const doctor = poll("doctor", { key, intervalMs: DOCTOR_INTERVAL_MS, needsLeader: false });
-  const tally = doctor.data && !doctor.isStale
-    ? `${formatCount(doctor.data.faults, "fault")}, ${formatCount(doctor.data.warnings, "warning")}`
-    : "";
-  const nodesTable = ({ nodes }) =>
-    table({ columns: COLUMNS, rows: nodes, key: (node) => `${node.endpoint} ${node.node}`, empty: "No nodes." });
+  const nodesTable = ({ nodes, others }) => {
+    const rows = [...nodes, ...others].sort((a, b) => (a.node ?? a.member) - (b.node ?? b.member));
+    return table({ columns: COLUMNS, rows, key: (node) => `${node.endpoint} ${node.node}`, empty: "No nodes." });
+  };
   const content = html`
     <header class="page-header">
       <h1>Cluster</h1>
@@ -49,14 +48,23 @@ export function clusterPage() {
       "doctor",
       "Doctor",
       whenLoaded(doctor, ({ findings }) => findingsTable(findings)),
-      tally,
+      doctor.data && !doctor.isStale ? tally(doctor) : nothing,
     )}
   `;
   return { title: "Cluster", content };
 }
 
-function renderRole({ error, role }) {
-  if (error) return html`${levelBadge("fault", "down")} ${error}`;
+function tally({ data, updatedAt }) {
+  const age = formatDuration(Math.ceil((Date.now() - updatedAt) / 1000));
+  return `${formatCount(data.faults, "fault")}, ${formatCount(data.warnings, "warning")}, checked ${age} ago`;
+}
+
+function renderRole({ error, role, heard }) {
+  if (heard !== undefined) {
+    const badge = heard ? levelBadge("good", "up") : levelBadge("fault", "down");
+    return html`${badge} <small>according to the others; it is not an endpoint of lessor web</small>`;
+  }
+  if (error) return html`${levelBadge("fault", "down")} ${message(error)}`;
   if (role === "follower") return role;
   return levelBadge(role === "leader" ? "good" : "warning", role);
 }

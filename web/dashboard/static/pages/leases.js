@@ -4,15 +4,12 @@ import { claimKey, SORTABLE_COLUMNS } from "../components/lease-columns.js";
 import { pagedList } from "../components/list.js";
 import { marksPage } from "../components/marks.js";
 import { listPage } from "../components/panel.js";
-import { describedLockLink, join } from "../components/values.js";
-import { escapeInvisible } from "../lib/format.js";
-import { possiblePaths } from "../lib/paths.js";
+import { describedLockLink, join, nameText } from "../components/values.js";
+import { findUses } from "../lib/history.js";
+import { pathsEqual, possiblePaths } from "../lib/paths.js";
 import { getParam } from "../lib/router.js";
 import { parseSearch } from "../lib/search.js";
 import { html, nothing } from "../lib/view.js";
-import { pollPresent, takeAgesFrom } from "../timeline/ages.js";
-
-const MAX_LINKED_NAMESPACES = 3;
 
 const MODES = [
   ["write", "Write (exclusive)"],
@@ -27,7 +24,6 @@ const STATES = [
 
 export function leasesPage() {
   if (getParam("marks")) return marksPage();
-  takeAgesFrom(pollPresent({ namespace: getParam("namespace") }));
   const list = pagedList({
     noun: "lease",
     filters: [
@@ -50,14 +46,19 @@ export function leasesPage() {
 function historyLink(leases) {
   const { whole, split } = parseSearch();
   if (!whole) return nothing;
-  // Without a filter or a lease of that name, the link names no namespace, and so opens the server's own.
-  const found = new Set(leases.filter(({ name }) => [name, `/${name}`].includes(whole)).map((row) => row.namespace));
-  const namespaces = found.size ? [...found].slice(0, MAX_LINKED_NAMESPACES) : [getParam("namespace")];
+  const filter = getParam("namespace");
+  const paths = possiblePaths(whole);
+  const current = leases.flatMap(({ namespace, resources }) => resources.map(({ path }) => ({ namespace, path })));
+  const used = [...current, ...(filter ? [] : findUses(paths))].filter((lock) =>
+    paths.some((path) => pathsEqual(path, lock.path)),
+  );
+  // For a name that is not known anywhere, a link without a namespace opens the server's own.
+  const namespaces = used.length ? [...new Set(used.map((lock) => lock.namespace))] : [filter];
   const linksTo = (namespace, name) => possiblePaths(name).map((path) => describedLockLink({ namespace, path }));
   const links = namespaces.flatMap((namespace) => linksTo(namespace, whole));
   if (split?.name) {
     // Both readings of the text are printed alike, so say which one this is.
-    const suffix = html` in the namespace <bdi>${escapeInvisible(split.namespace)}</bdi>`;
+    const suffix = html` in the namespace ${nameText(split.namespace)}`;
     links.push(...linksTo(split.namespace, split.name).map((link) => html`${link}${suffix}`));
   }
   return html`<p id="history-link" class="total">For past leases, open ${join(links, " or ")}.</p>`;

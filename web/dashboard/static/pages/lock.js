@@ -1,13 +1,14 @@
 // The page of one name: its work, availability, holders, waiters and history. Leases can be broken only here.
 import { blockerChain } from "../components/blockers.js";
-import { showBreakDialog } from "../components/break-dialog.js";
+import { breakAdvice, showBreakDialog } from "../components/break-dialog.js";
 import { activityCharts } from "../components/charts.js";
+import { eventsCard } from "../components/events-table.js";
 import { claimKey, DATA, describePool, EXPIRY, HELD_FOR, HOLDER, TOKEN } from "../components/lease-columns.js";
 import { describeQuota, describeRateLimit, markVerdict } from "../components/marks.js";
 import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
 import { unheldVerdict } from "../components/unheld.js";
-import { fillLevel, lockLink, modeBadge } from "../components/values.js";
+import { fillLevel, lockLink, modeBadge, nameText, plainText } from "../components/values.js";
 import { followEvents } from "../lib/events.js";
 import {
   escapeInvisible,
@@ -15,23 +16,20 @@ import {
   formatDuration,
   formatMode,
   formatNumber,
-  formatOutcome,
   formatPath,
   formatTime,
 } from "../lib/format.js";
 import { pathsEqual, pathsOverlap } from "../lib/paths.js";
-import { isClusterDown, poll, refreshAll } from "../lib/poll.js";
+import { poll, refreshAll } from "../lib/poll.js";
 import { getAllParams, getParam, urlWith } from "../lib/router.js";
 import { lockKey, pageUrl } from "../lib/urls.js";
 import { html, nothing, redraw, retain } from "../lib/view.js";
-import { getClaimAge } from "../timeline/ages.js";
-import { fixedParams } from "../timeline/range.js";
-import { takeAgesFromTimeline, timelineCard } from "../timeline/timeline.js";
+import { timelineCard } from "../timeline/timeline.js";
 import { mayHaveOmissions, pollWork } from "../work/reading.js";
+import { shardPath } from "../work/shards.js";
 import { workVerdicts } from "../work/verdict.js";
 
 const MAX_ROWS = 100;
-const EVENT_MARGIN_MS = 30_000;
 
 export function lockPage() {
   const asked = { namespace: getParam("namespace"), path: getAllParams("path") };
@@ -39,10 +37,10 @@ export function lockPage() {
   const lock = { ...asked, namespace: asked.namespace || details.data?.namespace || "" }; // the server has a default
   // A change of scope reloads the history and drops its selection. With a path, the server fills in the namespace.
   const scope = asked.path.length ? asked : lock;
-  takeAgesFromTimeline(scope);
-  const log = followEvents(lockKey(scope));
   const reading = lock.namespace ? pollWork(lock, { isOptional: true }) : null; // "" would mean every namespace
   const isWork = reading?.data?.work.length > 0;
+  const spread = reading?.data?.work.find((work) => work.spread);
+  const log = followEvents(spread ? `${lockKey({ ...lock, path: shardPath(spread, []) })}&below` : lockKey(scope));
   const evidence = { isUsed: isWork || log.events.length > 0, mayBeWork: !reading || mayHaveOmissions(reading) };
   const notice = retain(`notice ${lockKey(lock)}`, () => ({ text: "" }));
   const { holders, waiters } = groupClaims(details.data, lock);
@@ -62,7 +60,7 @@ export function lockPage() {
     <header class="page-header">
       <h1 id="name">${formatPath(lock.path)}</h1>
       <p>
-        in namespace <a href=${pageUrl("leases", { namespace: lock.namespace })}>${escapeInvisible(lock.namespace)}</a>
+        in namespace <a href=${pageUrl("leases", { namespace: lock.namespace })}>${nameText(lock.namespace)}</a>
       </p>
     </header>
     ${reading ? workVerdicts(reading) : nothing}
@@ -79,7 +77,7 @@ export function lockPage() {
       "holders",
       "Holders",
       html`
-        <p id="notice" role="status">${notice.text || nothing}</p>
+        <p id="notice" role="status">${notice.text ? plainText(notice.text) : nothing}</p>
         ${whenLoaded(details, (data) => holdersTable(data, holders, lock, onBreak))}
       `,
     )}
@@ -89,7 +87,7 @@ export function lockPage() {
       whenLoaded(details, () => waitersTable(waiters, lock, explained)),
     )}
     <div class="summary">${activityCharts(scope)}</div>
-    ${card("history", "Events", eventsTable(log))}
+    ${eventsCard(log, Boolean(spread))}
   `;
   return { title: formatPath(lock.path), section: isWork ? "work" : "leases", content };
 }
@@ -130,14 +128,14 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
       `${escapeInvisible(lapsed.holder)} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
   ];
   const isFree = !holders.total && !waiters.total && !closed_for && !mark;
-  const isKnown = Boolean(isUsed || lapsed || pins.length || semaphore || register_version || rate_limit || quotas.length);
-  const verdict = isFree
-    ? unheldVerdict(lock, isKnown, mayBeWork)
-    : html`<p class="verdict">${holders.total ? describeHolders(holders, lock) : "The lock is not held."}</p>`;
+  const isKnown = [isUsed, lapsed, pins.length, semaphore, register_version, rate_limit, quotas.length].some(Boolean);
+  const held = holders.total ? describeHolders(holders, lock) : "The lock is not held.";
+  const verdict = isFree ? unheldVerdict(lock, isKnown, mayBeWork) : html`<p class="verdict">${plainText(held)}</p>`;
   return html`
     ${mark ? markVerdict(mark, mayBreak(details, mark)) : verdict}
+    ${mark && !mayBreak(details, mark) ? breakAdvice(details, [mark], "clear this mark") : nothing}
     ${semaphore ? html`<p>Units in use: ${fillLevel(semaphore)}</p>` : nothing}
-    ${notes.filter(Boolean).map((note) => html`<p>${note}</p>`)}
+    ${notes.filter(Boolean).map((note) => html`<p>${plainText(note)}</p>`)}
   `;
 }
 
@@ -145,7 +143,7 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
 function describeHolders({ rows, total }, lock) {
   const resources = rows.map((lease) => findResource(lease, lock));
   if (total === 1 && rows.length) {
-    const [{ holder }, resource, age] = [rows[0], resources[0], getClaimAge(rows[0])];
+    const [{ holder }, resource, age] = [rows[0], resources[0], rows[0].held_for];
     const place = resource.isElsewhere ? ` on ${formatPath(resource.path)}` : "";
     return `Held by ${escapeInvisible(holder)} (${formatMode(resource)}${place}) for ${formatDuration(age)}.`;
   }
@@ -201,7 +199,12 @@ function holdersTable(details, holders, lock, onBreak) {
   const breakButton = (lease) => html`<button class="break" @click=${() => onBreak(lease)}>Break…</button>`;
   const cell = (lease) => (mayBreak(details, lease) ? breakButton(lease) : nothing);
   const actions = holders.rows.some((lease) => mayBreak(details, lease)) ? [{ title: "", type: "number", cell }] : [];
-  return claimsTable([HELD_FOR, EXPIRY, TOKEN, DATA, ...actions], holders, lock, "No holders.");
+  const protectedRows = holders.rows.filter((lease) => !mayBreak(details, lease));
+  const which = actions.length ? "the others" : protectedRows.length > 1 ? "these leases" : "this lease";
+  return html`
+    ${claimsTable([HELD_FOR, EXPIRY, TOKEN, DATA, ...actions], holders, lock, "No holders.")}
+    ${protectedRows.length ? breakAdvice(details, protectedRows, `break ${which}`) : nothing}
+  `;
 }
 
 function waitersTable(waiters, lock, explained) {
@@ -214,41 +217,4 @@ function waitersTable(waiters, lock, explained) {
     lock,
     "No waiters.",
   );
-}
-
-function momentLink(time) {
-  const href = urlWith(fixedParams(time, time, EVENT_MARGIN_MS));
-  const reveal = () => document.getElementById("timeline").scrollIntoView();
-  return html`<a href=${href} title="Show in the timeline" data-in-place @click=${reveal}>${formatTime(time)}</a>`;
-}
-
-function olderEvents({ events, hasGaps, hasOlder, isLoading, showOlder }) {
-  if (!events.length) return nothing;
-  if (isLoading) return html`<p class="total">Loading older events…</p>`;
-  if (!hasOlder) return hasGaps ? html`<p class="total">Some events are no longer retained.</p>` : nothing;
-  return html`
-    <p class="total">
-      The latest ${formatCount(events.length, "event")}. <button id="older" @click=${showOlder}>Show older</button>
-    </p>
-  `;
-}
-
-function eventsTable(log) {
-  const { events, hasGaps, isLoading, isInterrupted } = log;
-  const columns = [
-    { title: "Time", type: "shrink", cell: (event) => (event.time ? momentLink(Date.parse(event.time)) : nothing) },
-    { title: "Event", cell: (event) => formatOutcome(event) },
-    { title: "Holder", cell: (event) => escapeInvisible(event.holder) },
-    TOKEN,
-  ];
-  const none = hasGaps ? "No events in the retained history." : "No events yet.";
-  const empty = isLoading ? "Loading…" : none;
-  const content = table({ columns, rows: events, key: (event) => event.revision, empty });
-  const isStale = isInterrupted || isClusterDown(); // a stream whose server hangs reports no error
-  const list = html`<div class="scrolls ${isStale ? "stale" : ""}" tabindex="0">${content}</div>`;
-  return html`
-    ${isStale ? html`<p class="stale-note">Not receiving events. Retrying…</p>` : nothing}
-    ${isStale && !events.length ? nothing : list}
-    ${olderEvents(log)}
-  `;
 }

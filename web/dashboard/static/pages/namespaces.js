@@ -2,9 +2,11 @@
 import { textFilter } from "../components/filters.js";
 import { pagedList } from "../components/list.js";
 import { listPage } from "../components/panel.js";
-import { escapeInvisible, formatDuration, formatNumber } from "../lib/format.js";
+import { nameText } from "../components/values.js";
+import { formatDuration, formatNumber } from "../lib/format.js";
 import { pageUrl } from "../lib/urls.js";
 import { html } from "../lib/view.js";
+import { MAX_SPAN_MS } from "../timeline/range.js";
 
 const SETTINGS = [
   ["default_ttl", "default TTL", formatDuration],
@@ -16,8 +18,14 @@ const SETTINGS = [
 
 const link = (page, { name }, text) => html`<a href=${pageUrl(page, { namespace: name })}>${text}</a>`;
 
+/** A namespace that is idle has only its past to show. */
+function overviewLink({ name, claims }) {
+  const href = pageUrl("", { namespace: name, window: claims ? null : MAX_SPAN_MS / 1000 });
+  return html`<a href=${href}>${nameText(name)}</a>`;
+}
+
 const COLUMNS = [
-  { title: "Name", sort: "name", cell: (row) => link("leases", row, escapeInvisible(row.name)) },
+  { title: "Name", sort: "name", cell: overviewLink },
   {
     title: "Held and waiting",
     type: "number",
@@ -30,7 +38,7 @@ const COLUMNS = [
     sort: "-sessions",
     cell: (row) => link("sessions", row, formatNumber(row.sessions)),
   },
-  { title: "Lifetime", cell: (row) => (row.created ? "until dropped" : "while in use") },
+  { title: "Lifetime", cell: (row) => (row.created ? "until dropped" : "while in use or in the history") },
   { title: "Settings", type: "wide", cell: describeSettings },
 ];
 

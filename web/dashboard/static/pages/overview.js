@@ -2,26 +2,18 @@
 import { blockerChain } from "../components/blockers.js";
 import { activityCharts } from "../components/charts.js";
 import { namespaceFilter } from "../components/filters.js";
-import { findingsTable, pollCluster } from "../components/health.js";
+import { countNodes, findingsTable, pollCluster } from "../components/health.js";
 import { claimKey, HELD_FOR, HOLDER, MODE, NAME } from "../components/lease-columns.js";
 import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
-import { lockLink, message } from "../components/values.js";
-import {
-  escapeInvisible,
-  formatCount,
-  formatDuration,
-  formatNumber,
-  formatOutcome,
-  formatTime,
-} from "../lib/format.js";
+import { lockLink, message, nameText } from "../components/values.js";
+import { formatCount, formatDuration, formatNumber, formatOutcome, formatTime } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { getParam } from "../lib/router.js";
 import { buildQuery, lockKey, pageUrl } from "../lib/urls.js";
 import { html, nothing, repeat } from "../lib/view.js";
-import { getLongestWait } from "../timeline/ages.js";
 import { describeRange, rangeParams } from "../timeline/range.js";
-import { pollTimeline, takeAgesFromTimeline, timelineCard } from "../timeline/timeline.js";
+import { pollTimeline, timelineCard } from "../timeline/timeline.js";
 import { attentionLink } from "../work/attention.js";
 
 const MAX_ROWS = 10;
@@ -36,7 +28,6 @@ const leasesUrl = (params) => pageUrl("leases", { ...getScope(), ...params });
 
 export function overviewPage() {
   const scope = getScope();
-  takeAgesFromTimeline(scope);
   const overview = poll(`overview?${buildQuery(scope)}`);
   const allWaiters = html`<a href=${leasesUrl({ state: "waiting", sort: "age" })}>All waiters</a>`;
   const allLeases = html`<a href=${leasesUrl({ state: "held", sort: "age" })}>All leases</a>`;
@@ -83,7 +74,8 @@ function conditionsCard(cluster) {
 
 function totals({ held, waiting, marks }) {
   const cluster = pollCluster().data;
-  const nodesUp = cluster ? `${cluster.nodes.filter((node) => !node.error).length}/${cluster.nodes.length}` : "–";
+  const counts = cluster && countNodes(cluster);
+  const nodesUp = counts ? `${counts.up}/${counts.total}` : "–";
   return html`
     <div class="totals">
       <a href=${leasesUrl({ state: "held" })}><b>${formatNumber(held)}</b> held</a>
@@ -115,7 +107,7 @@ function longestQueues({ queues }) {
   const columns = [
     { title: "Name", cell: (queue) => lockLink(queue) },
     { title: "Waiting", type: "number", cell: (queue) => formatNumber(queue.waiting) },
-    { title: "Longest wait", type: "number", cell: (queue) => formatDuration(getLongestWait(queue)) },
+    { title: "Longest wait", type: "number", cell: (queue) => formatDuration(queue.longest) },
   ];
   return table({ columns, rows: queues.slice(0, MAX_ROWS), key: lockKey, empty: "No queues." });
 }
@@ -128,7 +120,7 @@ function losses({ markers }) {
     <li>
       <time>${formatTime(loss.time_ms)}</time>
       ${lockLink(loss, rangeParams())}
-      <small><bdi>${escapeInvisible(loss.holder)}</bdi> · ${formatOutcome(loss)}</small>
+      <small>${nameText(loss.holder)} · ${formatOutcome(loss)}</small>
     </li>
   `;
   const latest = [...byToken.values()].reverse().slice(0, MAX_LOSSES);

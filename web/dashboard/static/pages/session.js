@@ -2,16 +2,15 @@
 import { claimKey, SORTABLE_COLUMNS } from "../components/lease-columns.js";
 import { pagedList } from "../components/list.js";
 import { card, emptyState, facts, whenLoaded } from "../components/panel.js";
-import { escapeInvisible, formatDuration } from "../lib/format.js";
+import { nameText } from "../components/values.js";
+import { formatDuration } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { getParam } from "../lib/router.js";
 import { html, nothing } from "../lib/view.js";
-import { pollPresent, takeAgesFrom } from "../timeline/ages.js";
 
 export function sessionPage() {
   const id = getParam("id");
   const session = /^\d+$/.test(id) ? poll(`sessions/${id}`) : null;
-  takeAgesFrom(pollPresent({ namespace: session?.data?.namespace }));
   const exists = session !== null && session.error?.status !== 404;
   const missing = emptyState(html`This session has ended or never existed. <a href="sessions">See all sessions</a>.`);
   const content = html`
@@ -24,9 +23,9 @@ export function sessionPage() {
 
 function describeSession({ holder, host, namespace, description, timeout, expires_in }) {
   return facts([
-    ["Holder", escapeInvisible(holder ?? "")],
+    ["Holder", holder && nameText(holder)],
     ["Host", host],
-    ["Namespace", escapeInvisible(namespace)],
+    ["Namespace", nameText(namespace)],
     ["Description", description],
     ["Timeout", formatDuration(timeout)],
     ["Expires in", formatDuration(expires_in)],

@@ -2,7 +2,8 @@
 import { namespaceFilter, textFilter } from "../components/filters.js";
 import { pagedList } from "../components/list.js";
 import { listPage } from "../components/panel.js";
-import { escapeInvisible, formatDuration, formatNumber } from "../lib/format.js";
+import { nameText } from "../components/values.js";
+import { formatDuration, formatNumber } from "../lib/format.js";
 import { pageUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 
@@ -10,9 +11,9 @@ const sessionLink = ({ session }, text) => html`<a href=${pageUrl("session", { i
 
 const COLUMNS = [
   { title: "Session", sort: "session", cell: (row) => sessionLink(row, `Session ${row.session}`) },
-  { title: "Holder", sort: "holder", cell: (row) => (row.holder ? escapeInvisible(row.holder) : nothing) },
+  { title: "Holder", sort: "holder", cell: (row) => (row.holder ? nameText(row.holder) : nothing) },
   { title: "Host", sort: "host", cell: (row) => row.host ?? nothing },
-  { title: "Namespace", cell: (row) => escapeInvisible(row.namespace) },
+  { title: "Namespace", cell: (row) => nameText(row.namespace) },
   { title: "Description", cell: (row) => row.description || nothing },
   { title: "Held", type: "number", sort: "-held", cell: (row) => formatNumber(row.held) },
   { title: "Waiting", type: "number", sort: "-waiting", cell: (row) => formatNumber(row.waiting) },

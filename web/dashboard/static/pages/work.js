@@ -12,7 +12,7 @@ import { attentionBadge } from "../work/attention.js";
 import { describeAge, getAge, mayHaveOmissions, pollWork, readingWarnings } from "../work/reading.js";
 import { replicaLoads } from "../work/replicas.js";
 import { lastResults } from "../work/runs.js";
-import { KINDS, stateBadge } from "../work/state.js";
+import { KINDS, remedyText, stateBadge } from "../work/state.js";
 
 const PAGE_SIZE = 50;
 
@@ -72,9 +72,10 @@ function describeEmptiness(reading) {
   return mayHaveOmissions(reading) ? "This reading found no work, but there may be some." : NO_WORK;
 }
 
-function details({ details, remedy, needs_attention }) {
+function details(work) {
+  const { details, remedy, needs_attention } = work;
   if (!needs_attention || !remedy) return plainText(details);
-  return html`${plainText(details)}<small><b>What to do:</b> ${plainText(remedy)}</small>`;
+  return html`${plainText(details)}<small><b>What to do:</b> ${remedyText(work)}</small>`;
 }
 
 function glance({ job, spread, limit }, age) {

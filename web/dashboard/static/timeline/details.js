@@ -1,6 +1,6 @@
 // The details of a bar or a marker, shown on hover and on selection.
 import { facts } from "../components/panel.js";
-import { modeBadge } from "../components/values.js";
+import { modeBadge, nameText, plainText } from "../components/values.js";
 import { escapeInvisible, formatDuration, formatOutcome, formatPath, formatTime } from "../lib/format.js";
 import { lockUrl, pageUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
@@ -20,10 +20,10 @@ export function describeItem(item) {
   if (item.kind === "leader_changed") return `Node ${item.node} became the leader`;
   const [holder, name] = [escapeInvisible(item.holder), formatPath(item.path)];
   if (item.isMarker) return `The lease of ${holder} on ${name} ${LOSS_VERBS[item.kind]}`;
+  // A current claim has only the age that the service reports. Unlike this axis, that leaves out outages.
+  if (item.end_ms === null) return `${holder} ${item.kind === "hold" ? "holds" : "is waiting for"} ${name}`;
   const duration = formatMs(item.end - item.start);
-  const isOpen = item.end_ms === null;
-  if (item.kind === "hold") return `${holder} ${isOpen ? "has held" : "held"} ${name} for ${duration}`;
-  return `${holder} ${isOpen ? "has waited" : "waited"} ${duration} for ${name}`;
+  return item.kind === "hold" ? `${holder} held ${name} for ${duration}` : `${holder} waited ${duration} for ${name}`;
 }
 
 /** Return the URL with more information about an item. */
@@ -56,7 +56,7 @@ export function renderDetails(item, range, timeline) {
   const link = (text) => html`<a href=${itemUrl(item)} tabindex="-1">${text}</a>`;
   const isOpen = item.end_ms === null;
   return html`
-    <p><b>${describeItem(item)}</b></p>
+    <p><b>${plainText(describeItem(item))}</b></p>
     ${facts(rows)}
     ${isUnexplained ? unexplainedNote(unexplainedMs, canShowMore) : nothing}
     ${isOpen && item.kind === "wait" ? link("Why is it waiting?") : nothing}
@@ -75,7 +75,7 @@ function listHolds(holds) {
   if (!holds.length) return null;
   const renderHold = ({ hold, durationMs }) => html`
     <div>
-      <bdi>${escapeInvisible(hold.holder)}</bdi> on <bdi>${formatPath(hold.path)}</bdi>, ${formatMs(durationMs)}
+      ${nameText(hold.holder)} on <bdi>${formatPath(hold.path)}</bdi>, ${formatMs(durationMs)}
     </div>
   `;
   const rest = holds.length - MAX_HOLDERS_LISTED;

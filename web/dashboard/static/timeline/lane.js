@@ -89,7 +89,7 @@ function leaderLabel(item, left, { items }, range) {
 function barLabel(bar) {
   if (bar.kind === "wait") return nothing;
   const mode = bar.mode === "write" ? nothing : html`<b>${formatMode(bar)}</b> `;
-  return html`<div>${mode}<span>${escapeInvisible(bar.holder)}</span></div>`;
+  return html`<div>${mode}<span class="verbatim">${escapeInvisible(bar.holder)}</span></div>`;
 }
 
 function tooltip(item, lane, range, timeline) {

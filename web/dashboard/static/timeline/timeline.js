@@ -5,7 +5,6 @@ import { poll } from "../lib/poll.js";
 import { getParam, urlWith } from "../lib/router.js";
 import { buildQuery, lockKey } from "../lib/urls.js";
 import { html, nothing, redraw, repeat, retain } from "../lib/view.js";
-import { pollPresent, takeAgesFrom } from "./ages.js";
 import { TimelineController } from "./controller.js";
 import { renderFold } from "./fold-lane.js";
 import { foldSiblings } from "./folds.js";
@@ -26,11 +25,6 @@ narrowWindow.addEventListener("change", redraw);
 export function pollTimeline(scope) {
   const query = buildQuery({ ...scope, ...rangeQuery(), lanes: getLaneLimit() });
   return poll(`timeline?${query}`, { key: `timeline ${buildQuery(scope)}` });
-}
-
-/** Make the ages on a page agree with its timeline. */
-export function takeAgesFromTimeline(scope) {
-  takeAgesFrom(getRange().isLive ? pollTimeline(scope) : pollPresent(scope));
 }
 
 export function timelineCard(scope) {

@@ -1,6 +1,6 @@
 // Says how many jobs and spreads need attention. It says that none does only if the reading proves it.
 import { levelBadge } from "../components/values.js";
-import { formatNumber } from "../lib/format.js";
+import { formatCount, formatNumber } from "../lib/format.js";
 import { pageUrl } from "../lib/urls.js";
 import { html } from "../lib/view.js";
 import { isOld, pollWork } from "./reading.js";
@@ -19,6 +19,9 @@ export function attentionBadge(reading) {
     const text = `${formatNumber(count)} ${count === 1 ? "needs" : "need"} attention`;
     return levelBadge("fault", doubt ? `${text} · reading ${doubt}` : text);
   }
+  // A failure is no alert until the job is overdue, but it is not good news either.
+  const failed = data.work.filter((work) => work.job?.failures).length;
+  if (failed && !doubt) return levelBadge("warning", `${formatCount(failed, "job")} failed, none overdue yet`);
   if (doubt) return levelBadge("warning", `reading ${doubt}`);
   return data.work.length ? levelBadge("good", "none needs attention") : html`<span class="badge">none listed</span>`;
 }

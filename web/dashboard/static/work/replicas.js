@@ -1,6 +1,6 @@
 // The replicas of a spread and their loads.
 import { table } from "../components/table.js";
-import { gauge, levelBadge } from "../components/values.js";
+import { gauge, levelBadge, nameText } from "../components/values.js";
 import { escapeInvisible, formatCount, formatDuration, formatNumber, formatPath } from "../lib/format.js";
 import { html, nothing } from "../lib/view.js";
 
@@ -12,7 +12,7 @@ const hasFailingList = (replica) => Boolean(replica.list_failure);
 const isTroubled = (replica) => isUnresponsive(replica) || replica.failing > 0 || hasFailingList(replica);
 const troubledFirst = (replicas) => replicas.toSorted((a, b) => isTroubled(b) - isTroubled(a));
 const getMaxLoad = (replicas) => Math.max(...replicas.map((replica) => replica.shards));
-const holderName = (replica) => html`<bdi>${escapeInvisible(replica.holder)}</bdi>`;
+const holderName = (replica) => nameText(replica.holder);
 
 export function replicaLoads({ replicas }) {
   if (!replicas.length) return nothing;
@@ -110,6 +110,6 @@ function describeListFailure({ list_failure }, age) {
   if (!list_failure) return nothing;
   const { error, failing_for } = list_failure;
   return html`
-    ${levelBadge("fault", "failing")} for ${formatDuration(failing_for + age)}: <bdi>${escapeInvisible(error)}</bdi>
+    ${levelBadge("fault", "failing")} for ${formatDuration(failing_for + age)}: ${nameText(error)}
   `;
 }

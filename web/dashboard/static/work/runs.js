@@ -1,16 +1,15 @@
 // The runs of a job. Their times are as of the reading, so each function also takes its `age`.
 import { facts } from "../components/panel.js";
 import { table } from "../components/table.js";
-import { escapeInvisible, formatDuration } from "../lib/format.js";
+import { nameText } from "../components/values.js";
+import { formatDuration } from "../lib/format.js";
 import { html, nothing } from "../lib/view.js";
 
 const formatAgo = (seconds) => `${formatDuration(Math.round(seconds))} ago`;
-const quote = (text) => html`<bdi>${escapeInvisible(text)}</bdi>`;
-
 /** Say when the last success and the last failure ended. A run that was killed has only a start. */
 export function lastResults({ last_success, last_failure }, age) {
   const describe = (run) =>
-    run ? html`${formatAgo(run.started_ago - (run.took ?? 0) + age)}<small>${quote(run.holder)}</small>` : "none";
+    run ? html`${formatAgo(run.started_ago - (run.took ?? 0) + age)}<small>${nameText(run.holder)}</small>` : "none";
   return facts([
     ["Last success", describe(last_success)],
     ["Last failure", describe(last_failure)],
@@ -22,10 +21,10 @@ export function runsTable({ running, last_success, last_failure }, age) {
   const rows = Object.entries(runs).flatMap(([title, run]) => (run ? [{ title, ...run }] : []));
   const columns = [
     { title: "Run", cell: (run) => run.title },
-    { title: "Holder", cell: (run) => quote(run.holder) },
+    { title: "Holder", cell: (run) => nameText(run.holder) },
     { title: "Started", type: "number", cell: (run) => formatAgo(run.started_ago + age) },
     { title: "Took", type: "number", cell: (run) => (run.took === null ? nothing : formatDuration(run.took)) },
-    { title: "Error", cell: (run) => (run.error ? quote(run.error) : nothing) },
+    { title: "Error", cell: (run) => (run.error ? nameText(run.error) : nothing) },
   ];
   return table({ columns, rows, key: (run) => run.title, empty: "No runs are recorded." });
 }

@@ -5,11 +5,12 @@ import { pathsEqual } from "../lib/paths.js";
 import { lockUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 import { pollWork } from "./reading.js";
+import { remedyText } from "./state.js";
 
 /** The lease of a shard is on the spread's path, followed by this segment and the shard's own path. */
 const SEGMENT = "shards";
 
-const shardPath = (work, shard) => [...work.path, SEGMENT, ...shard];
+export const shardPath = (work, shard) => [...work.path, SEGMENT, ...shard];
 
 export function unownedShards(work) {
   const { shards, owned, unowned } = work.spread;
@@ -17,7 +18,7 @@ export function unownedShards(work) {
   const link = (shard) => html`<a href=${lockUrl({ ...work, path: shardPath(work, shard) })}>${formatPath(shard)}</a>`;
   const rest = shards - owned - unowned.length;
   return html`
-    <p id="unowned">
+    <p id="unowned" class="scrolls" tabindex="0">
       <b>Without an owner:</b> ${join(unowned.map(link), ", ")}${rest ? ` and ${formatNumber(rest)} more` : nothing}
     </p>
   `;
@@ -40,6 +41,6 @@ export function shardVerdict(lock, readings) {
   return html`
     <p class="verdict">${isNamed ? "This shard has no owner." : "No replica holds a shard of this name."}</p>
     <p>The spread ${lockLink(work)} is ${work.state}: ${plainText(work.details)}.</p>
-    ${work.remedy ? html`<p><b>What to do:</b> ${plainText(work.remedy)}</p>` : nothing}
+    ${work.remedy ? html`<p><b>What to do:</b> ${remedyText(work)}</p>` : nothing}
   `;
 }

@@ -6,7 +6,7 @@ import { describeAge, getAge, readingWarnings } from "./reading.js";
 import { replicasTable } from "./replicas.js";
 import { describeDeadline, runsTable } from "./runs.js";
 import { unownedShards } from "./shards.js";
-import { KINDS, stateBadge } from "./state.js";
+import { KINDS, remedyText, stateBadge } from "./state.js";
 
 /** Most names have no work, and then there is nothing to show unless the reading is in doubt. */
 export function workVerdicts(reading) {
@@ -28,7 +28,7 @@ function verdict(work, age) {
   return html`
     <div class="work-verdict">
       <p class="verdict">${stateBadge(work)} ${plainText(details)}</p>
-      ${remedy ? html`<p><b>What to do:</b> ${plainText(remedy)}</p>` : nothing}
+      ${remedy ? html`<p><b>What to do:</b> ${remedyText(work)}</p>` : nothing}
       ${job ? html`${runsTable(job, age)}<p>${describeDeadline(job, age)}</p>` : nothing}
       ${spread ? [unownedShards(work), replicasTable(spread, age)] : nothing}
       ${retire ? html`<p class="retire">To retire it, ${firstStep}, then use: <code>${retire}</code></p>` : nothing}

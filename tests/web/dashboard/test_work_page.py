@@ -15,11 +15,11 @@ from lessor.client.sansio.spread import failing, shards
 from lessor.client.sync.recipes import job_recorder
 from lessor.web.work import monitor
 
-from ..support.keyed import keyed
-from ..support.nodes import running_node
-from ..support.waiting import until
-from .browser import Page, navigate, stub_api
-from .conftest import WebClient, run_app
+from ...support.keyed import keyed
+from ...support.nodes import running_node
+from ...support.waiting import until
+from ..browser import Page, navigate, stub_api
+from ..conftest import WebClient, run_app
 
 pytestmark = pytest.mark.deep
 
@@ -142,7 +142,7 @@ def test_a_spread_shows_its_replicas_until_it_stops(
 @pytest.mark.parametrize("width", [400, 1_200, 1_301, 1_351])
 def test_the_header_says_that_it_is_the_cluster_that_is_healthy(page: Page, web: WebClient, width: int) -> None:
     spread = make_item("spread", "feeds", state="stopped", needs_attention=True, spread={"replicas": []})
-    nodes = {"healthy": True, "leader": 1, "nodes": [], "conditions": []}
+    nodes = {"healthy": True, "leader": 1, "nodes": [], "others": [], "conditions": []}
     with stub_api(page, "nodes", nodes), stub_api(page, "work", make_reading(spread)):
         page.open(f"http://{web.address}/work", width)
         check(page, ROWS, "stopped")
@@ -231,25 +231,6 @@ def test_the_largest_reading_stays_usable(page: Page, web: WebClient) -> None:
         page.wait_for("#work-spread tbody tr", "worker-399", "unresponsive")
 
 
-def test_shards_without_an_owner_are_named_and_explained(page: Page, web: WebClient, service: str) -> None:
-    running: set[str] = set()
-
-    def handle(shard: Any) -> None:
-        running.add(shard.name)
-        shard.sleep(600)
-
-    with lessor.connect(service) as client, replica(client, "feeds", list("abcdef"), handle, capacity=4):
-        until(lambda: len(running) == 4, "the replica is full")
-        page.open(f"http://{web.address}/lock?path=feeds")
-        page.wait_for("#work-spread", "4 of 6 shards owned", "Without an owner:")
-        until(lambda: page.texts("#unowned a") == sorted(set("abcdef") - running), "the other two are named")
-        page.click("#unowned a")
-        text = page.wait_for("#availability", "This shard has no owner.", "The spread feeds", "add replicas")
-        assert "spelling" not in text
-        navigate(page, "lock?path=feeds&path=shards&path=typo")
-        page.wait_for("#availability", "Check its spelling")
-
-
 def test_the_cluster_page_has_the_doctors_warnings_about_work(page: Page, web: WebClient, service: str) -> None:
     with lessor.connect(service) as client, suppress(ZeroDivisionError):
         run_job(client, "report", "100ms", lambda: 1 / 0)
@@ -299,3 +280,10 @@ def test_backticks_in_names_and_holders_stay_text(page: Page, web: WebClient, se
                 page.open(f"http://{web.address}/lock?{urlencode({'path': text})}")
                 page.wait_for("#why li a", text, "holds", text)
             waiting.result().release()
+
+
+def test_a_job_that_has_only_failed_is_no_good_news(page: Page, web: WebClient, service: str) -> None:
+    with lessor.connect(service) as client, suppress(ZeroDivisionError):
+        run_job(client, "report", "1h", lambda: 1 / 0)
+    page.open(f"http://{web.address}/work")
+    page.wait_for("#reading", "1 job failed, none overdue yet")

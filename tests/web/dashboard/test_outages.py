@@ -18,10 +18,10 @@ from lessor.web.api import inspection, outages
 from lessor.web.api import service as api_service
 from lessor.web.api.cache import TtlCache
 
-from ..support.sockets import HOST, free_port
-from ..support.waiting import until
-from .browser import Page, stub_api
-from .conftest import WebClient, run_app
+from ...support.sockets import HOST, free_port
+from ...support.waiting import until
+from ..browser import Page, stub_api
+from ..conftest import WebClient, run_app
 
 pytestmark = pytest.mark.deep
 
@@ -240,14 +240,3 @@ def test_a_slow_route_has_as_long_as_its_last_request_took(page: Page, service: 
         return [14_500, 3000].map((ms) => { now += ms; return poller.isStale; });
     """
     assert evaluate_with_clock(page, service, script) == [False, True]
-
-
-def test_ages_grow_between_readings_of_the_timeline(page: Page, service: str) -> None:
-    """After an outage, the lease clock is behind, so only the timeline knows the age."""
-    script = """
-        const { getClaimAge, takeAgesFrom } = await import("./static/timeline/ages.js");
-        const intervals = [{ claim: 1, kind: "hold", start_ms: 0, end_ms: null }];
-        takeAgesFrom({ data: { now_ms: 60_000, lanes: [{ intervals }] }, updatedAt: now - 7000 });
-        return getClaimAge({ claim: 1, waiting: false, held_for: 20 });
-    """
-    assert evaluate_with_clock(page, service, script) == 67
