@@ -95,16 +95,28 @@ def format_path(path: Path) -> str:
     return printable(text)
 
 
-def list_readings(text: str) -> list[str]:
-    r"""Return what a search can mean: the text itself, or else the name or holder that is printed that way.
+def unescape(text: str) -> str:
+    r"""Return the text that is printed this way, with or without its quotes, which a shell would have removed.
 
-    >>> list_readings("plain"), list_readings(r"'/a\xa0/b'")
-    (['plain'], ["'/a\\xa0/b'", '/a\xa0/b', 'a\xa0/b'])
+    >>> unescape(r"'10\xa0AM'"), unescape(r"bin\x64")
+    ('10\xa0AM', 'bin\\x64')
     """
     unquoted = re.sub(r"^([\'\"])(.+)\1$", r"\2", text)
-    unescaped = re.sub(_ESCAPE, lambda match: match[0].encode().decode("unicode_escape"), unquoted)
-    as_path = re.sub(r"^/(?=.)|\\(?=/)", "", unescaped)  # a search sees a path without its first slash
-    return list(dict.fromkeys([text, unescaped, as_path]))
+    return re.sub(_ESCAPE, lambda match: match[0].encode().decode("unicode_escape"), unquoted)
+
+
+def list_readings(text: str) -> list[str]:
+    """Return what a search can mean: the text itself, or else the name or the path that is printed that way."""
+    readings = [text, unescape(text)]
+    for each in tuple(readings):
+        with suppress(BadRequest):
+            if each.startswith("/") and len(path := parse_path(each)) > 1:
+                readings.append("/".join(path))  # as the nodes match it
+    return list(dict.fromkeys(readings))
+
+
+def list_holder_readings(holder: str) -> list[str]:
+    return list(dict.fromkeys([holder, unescape(holder)]))
 
 
 def matches_search(readings: list[str], path: Path, holder: str = "") -> bool:

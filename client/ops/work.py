@@ -1,5 +1,6 @@
 """Describes spreads, jobs and rate limits alike for every tool. Names that clients have chosen are escaped in text."""
 
+from itertools import batched
 from typing import Any, Final
 
 from ...core.text import format_name, printable
@@ -14,6 +15,8 @@ from .formatting import pluralize
 
 TEXT_MAX: Final = 200
 """How many characters of a stored text are shown. A damaged record can have thousands."""
+
+NAMES_PER_LINE: Final = 5
 
 _SPREAD_REMEDIES: Final = {
     Cause.CAPACITY: "add replicas, or raise their `capacity`",
@@ -173,7 +176,8 @@ def describe_failures(report: Failures, clock_ms: int) -> str:
 
 def describe_unowned(spread: SpreadStatus) -> str:
     """Name the shards without an owner, and count those whose names are not known."""
-    names = ", ".join(map(format_name, spread.unowned))
+    lines = [", ".join(batch) for batch in batched(map(format_name, spread.unowned), NAMES_PER_LINE, strict=False)]
+    names = ",\n  ".join(lines)
     rest = spread.shards - spread.owned - len(spread.unowned)
     return f"{names} and {rest} more" if rest else names
 

@@ -16,7 +16,7 @@ from lessor.client import clock
 from lessor.core import limits
 from lessor.core.gateway import rate_limit
 from lessor.transport.security.keys import make_key
-from lessor.web.api import service, tokens
+from lessor.web.api import readiness, service, tokens
 
 from ..cli.commands import DEAD_ENDPOINT, run_main
 from ..support.keyed import Keyed, keyed
@@ -63,7 +63,7 @@ class Team:
 
 @pytest.fixture
 def team(cluster: Keyed, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Team]:
-    monkeypatch.setattr(service, "READY_TIMEOUT_S", 60)
+    monkeypatch.setattr(readiness, "READY_TIMEOUT_S", 60)
     with ExitStack() as stack:
         made = Team(cluster, "team-" + hashlib.sha256(request.node.name.encode()).hexdigest()[:8], stack)
         monkeypatch.setenv("LESSOR_KEY", str(made.key))
@@ -230,7 +230,8 @@ def test_a_server_is_not_ready_at_its_quota_or_without_nodes(team: Team, monkeyp
     team.post(web)
     team.operator.allow_key(team.name, claims=1)
     assert call_api(web, "GET", "/api/ready", expected_status=503)["code"] == "limit_reached"
-    monkeypatch.setattr(service, "READY_TIMEOUT_S", 0.05)
+    assert web.request("GET", "/readyz")[0] == 200, "its callers must still renew"
+    monkeypatch.setattr(readiness, "READY_TIMEOUT_S", 0.05)
     with run_app(DEAD_ENDPOINT) as cut_off:
         assert call_api(cut_off, "GET", "/api/ready", expected_status=504)["code"] == "unavailable"
 

@@ -6,7 +6,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 
-from ...client.errors import LessorError, NotAllowed, ServiceBusy
+from ...client.errors import LessorError, ServiceBusy
 from ...client.resources import read
 from ...core.bookkeeping import READY_HOLDER, READY_PATH
 from ..clients import ClientPool
@@ -28,10 +28,15 @@ class Readiness:
         self._cache: TtlCache[bool] = TtlCache()
 
     async def check(self, request: Request) -> Response:
+        """Take and release a read lock, since only that tests the key, its rights, its quotas and the cluster."""
         namespace, path = parse_target(request, self._clients.namespace)
         if self._stopping.is_set():
             raise Stopping(indefinite=False)
-        await self._take_lock(namespace, path or READY_PATH)
+        async with self._clients.borrow(namespace) as client:
+            # A denial is proof too: someone holds the whole namespace.
+            resource = read(*path or READY_PATH)
+            if lease := await client.try_acquire(resource, ttl=None, holder=READY_HOLDER, timeout=READY_TIMEOUT_S):
+                await lease.release(timeout=READY_TIMEOUT_S)  # any response shows readiness
         return JSONResponse({"ready": True})
 
     async def probe(self, _: Request) -> Response:
@@ -41,17 +46,12 @@ class Readiness:
         return PlainTextResponse(text, status, {"Cache-Control": "no-store"})
 
     async def _fetch(self) -> tuple[bool, float]:
+        """Send a query that any key may, and only a leader answers. A lock would push others out of the timeline."""
         try:
-            await self._take_lock(self._clients.namespace, READY_PATH)
-        except ServiceBusy, NotAllowed:
-            pass  # all instances would be removed together, although they can renew leases and serve the dashboard
+            async with self._clients.borrow(self._clients.namespace) as client:
+                await client.validate(1, timeout=READY_TIMEOUT_S)
+        except ServiceBusy:
+            pass  # all instances would be removed together, and their callers could no longer renew
         except LessorError:
             return False, PROBE_TTL_S
         return True, PROBE_TTL_S
-
-    async def _take_lock(self, namespace: str, path: tuple[str, ...]) -> None:
-        """Take and release a read lock, since only that tests the key, its rights, its quotas and the cluster."""
-        async with self._clients.borrow(namespace) as client:
-            # A denial is proof too: someone holds the whole namespace.
-            if lease := await client.try_acquire(read(*path), ttl=None, holder=READY_HOLDER, timeout=READY_TIMEOUT_S):
-                await lease.release(timeout=READY_TIMEOUT_S)  # any response shows readiness

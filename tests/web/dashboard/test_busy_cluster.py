@@ -76,6 +76,9 @@ def test_every_shard_without_an_owner_is_named(
             assert "spelling" not in page.wait_for("#availability", "This shard has no owner.", "add replicas")
             navigate(page, f"lock?path={name}&path=shards&path=typo")
             page.wait_for("#availability", "Check its spelling")
+            navigate(page, "lock?namespace=default")
+            page.wait_for("#work-spread", "shards owned")
+            assert "Shard" not in page.wait_for("#history", "crowd"), "the namespace's events are not the spread's"
         finally:
             done.set()
 

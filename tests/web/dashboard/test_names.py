@@ -81,5 +81,6 @@ def test_each_name_is_shown_apart_and_found_as_it_is_shown(page: Page, visit: Vi
             navigate(page, f"leases?{urlencode({'namespace': 'spelling', 'search': shown})}")
             wait_for_column(page, [f"spelling: {shown}"])
             assert parse_qs(page.evaluate("document.querySelector('#list td a[href^=lock]').search"))["path"] == [*path]
+            page.wait_for("#history-link", "For past leases")
             links = page.evaluate("[...document.querySelectorAll('#history-link a')].map((link) => link.search)")
             assert [*path] in [parse_qs(link)["path"] for link in links]

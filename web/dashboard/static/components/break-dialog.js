@@ -33,7 +33,7 @@ export function showBreakDialog(lease, { otherHolders, waiters, onBroken }) {
         <b>${nameText(lease.holder)}</b> holds it with token ${lease.token} and may still be working.
         ${describeEffect(otherHolders, waiters)}
       </p>
-      <label>Reason (sent to the holder) ${REASON}</label>
+      <label>Reason (required, and sent to the holder) ${REASON}</label>
     `,
     action: { text: "Break lease", style: "danger" },
     async submit({ reason }) {

@@ -67,8 +67,10 @@ function namespaceForm({ path }) {
 }
 
 function similarNames(lock) {
-  const names = findSimilarNames(lock).slice(0, MAX_SIMILAR_NAMES);
-  if (!names.length) return nothing;
+  const spellings = new Set([lock.path.join("/"), normalize(lock.path)]);
+  const past = findUses([...spellings].filter(Boolean).flatMap(possiblePaths));
+  const names = findSimilarNames(lock, past.uses).slice(0, MAX_SIMILAR_NAMES);
+  if (!names.length) return past.hasFailed ? html`<p>The history of other namespaces could not be read.</p>` : nothing;
   // A link names only the other namespaces.
   const where = ({ namespace }) => (namespace === "default" && lock.namespace !== namespace ? " in default" : "");
   const renderName = (name) =>
@@ -77,14 +79,12 @@ function similarNames(lock) {
 }
 
 /** Return the used names that differ from `lock` only in case, namespace or segmentation, with held ones first. */
-function findSimilarNames(lock) {
-  const text = lock.path.join("/");
+function findSimilarNames(lock, past) {
   const spelling = normalize(lock.path);
   const leases = pollSlowly("leases", { search: spelling, sort: "name", limit: ROWS_FETCHED }).data?.leases ?? [];
   const claimed = leases.flatMap(({ namespace, resources, waiting }) =>
     resources.map(({ path }) => ({ namespace, path, isHeld: !waiting })),
   );
-  const past = findUses([...new Set([text, spelling])].filter(Boolean).flatMap(possiblePaths));
   const similar = [...claimed, ...past]
     .filter((other) => normalize(other.path) === spelling && lockKey(other) !== lockKey(lock))
     .sort((a, b) => b.isHeld - a.isHeld);

@@ -10,17 +10,18 @@ const MAX_LANES = 20;
 
 const isOpenHold = ({ kind, end_ms }) => kind === "hold" && end_ms === null;
 
-/** Poll the lanes of a name and of those above and below it. `key` is as for `poll`. */
-export function pollHistory(params, key) {
+/** Poll the lanes of a name and of those above and below it. */
+export function pollHistory(params) {
   const query = buildQuery({ ...params, window: WINDOW_S, lanes: MAX_LANES });
-  return poll(`timeline?${query}`, { key, intervalMs: INTERVAL_MS, isOptional: true });
+  return poll(`timeline?${query}`, { intervalMs: INTERVAL_MS, isOptional: true });
 }
 
-/** Return the { namespace, path, isHeld } of each of these paths, in every namespace that has used it. */
+/** Return the `uses` of these paths in every namespace, as { namespace, path, isHeld }, and the state of the lookup. */
 export function findUses(paths) {
-  return paths.flatMap((path, index) => {
-    const lanes = pollHistory({ path, everywhere: 1 }, `uses ${index}`).data?.lanes ?? [];
-    const exact = lanes.filter((lane) => pathsEqual(lane.path, path));
-    return exact.map(({ namespace, intervals }) => ({ namespace, path, isHeld: intervals.some(isOpenHold) }));
-  });
+  const pollers = paths.map((path) => pollHistory({ path, everywhere: 1 }));
+  const uses = pollers
+    .flatMap(({ data }, index) => (data?.lanes ?? []).filter((lane) => pathsEqual(lane.path, paths[index])))
+    .map(({ namespace, path, intervals }) => ({ namespace, path, isHeld: intervals.some(isOpenHold) }));
+  const hasFailed = pollers.some(({ error }) => error);
+  return { uses, hasFailed, isLoading: !hasFailed && pollers.some(({ data }) => !data) };
 }

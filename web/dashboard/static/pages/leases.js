@@ -9,7 +9,9 @@ import { findUses } from "../lib/history.js";
 import { pathsEqual, possiblePaths } from "../lib/paths.js";
 import { getParam } from "../lib/router.js";
 import { parseSearch } from "../lib/search.js";
-import { html, nothing } from "../lib/view.js";
+import { html, nothing, redraw, retain } from "../lib/view.js";
+
+const TYPING_PAUSE_MS = 500;
 
 const MODES = [
   ["write", "Write (exclusive)"],
@@ -48,10 +50,10 @@ function historyLink(leases) {
   if (!whole) return nothing;
   const filter = getParam("namespace");
   const paths = possiblePaths(whole);
+  const past = filter ? { uses: [] } : hasTypingPaused(whole) ? findUses(paths) : { isLoading: true };
+  if (past.isLoading) return html`<p class="total">Looking for past leases…</p>`;
   const current = leases.flatMap(({ namespace, resources }) => resources.map(({ path }) => ({ namespace, path })));
-  const used = [...current, ...(filter ? [] : findUses(paths))].filter((lock) =>
-    paths.some((path) => pathsEqual(path, lock.path)),
-  );
+  const used = [...current, ...past.uses].filter((lock) => paths.some((path) => pathsEqual(path, lock.path)));
   // For a name that is not known anywhere, a link without a namespace opens the server's own.
   const namespaces = used.length ? [...new Set(used.map((lock) => lock.namespace))] : [filter];
   const linksTo = (namespace, name) => possiblePaths(name).map((path) => describedLockLink({ namespace, path }));
@@ -61,5 +63,18 @@ function historyLink(leases) {
     const suffix = html` in the namespace ${nameText(split.namespace)}`;
     links.push(...linksTo(split.namespace, split.name).map((link) => html`${link}${suffix}`));
   }
-  return html`<p id="history-link" class="total">For past leases, open ${join(links, " or ")}.</p>`;
+  const doubt = past.hasFailed ? "Other namespaces could not be searched." : nothing;
+  return html`<p id="history-link" class="total">For past leases, open ${join(links, " or ")}. ${doubt}</p>`;
+}
+
+/** Each keystroke would otherwise make the leader scan its history. */
+function hasTypingPaused(text) {
+  return retain(`typed ${text}`, () => {
+    const state = { hasPaused: false, dispose: () => clearTimeout(timer) };
+    const timer = setTimeout(() => {
+      state.hasPaused = true;
+      redraw();
+    }, TYPING_PAUSE_MS);
+    return state;
+  }).hasPaused;
 }

@@ -39,7 +39,7 @@ export function lockPage() {
   const scope = asked.path.length ? asked : lock;
   const reading = lock.namespace ? pollWork(lock, { isOptional: true }) : null; // "" would mean every namespace
   const isWork = reading?.data?.work.length > 0;
-  const spread = reading?.data?.work.find((work) => work.spread);
+  const spread = reading?.data?.work.find((work) => work.spread && pathsEqual(work.path, lock.path));
   const log = followEvents(spread ? `${lockKey({ ...lock, path: shardPath(spread, []) })}&below` : lockKey(scope));
   const evidence = { isUsed: isWork || log.events.length > 0, mayBeWork: !reading || mayHaveOmissions(reading) };
   const notice = retain(`notice ${lockKey(lock)}`, () => ({ text: "" }));
