@@ -263,7 +263,7 @@ def test_a_generated_token_guards_the_api_and_the_websocket(protected_url: str) 
 
 
 def assert_logged_in(page: Page, url: str) -> None:
-    page.wait_for("#status", "leader: node 1")
+    page.wait_for("#status", "cluster healthy")
     assert page.text("#login") == ""
     assert page.evaluate("location.href") == url.partition("#")[0]
     page.click("#masthead nav a[href=leases]")  # the router writes the URL that it remembers

@@ -29,6 +29,8 @@ def test_every_command_succeeds_and_none_raises() -> None:
             missing -= run_commands(
                 seed - extra, versions.LATEST, has_keys=False, steps=400, mark_share=extra % 2 / 2
             ).keys()
+        if KeyUsed in missing:
+            missing -= run_keyed(seed + extra).keys()
     assert not missing, "teach `odd_operations` the arguments with which these commands succeed, or these results occur"
 
 

@@ -77,7 +77,7 @@ def test_every_shard_without_an_owner_is_named(
             navigate(page, f"lock?path={name}&path=shards&path=typo")
             page.wait_for("#availability", "Check its spelling")
             navigate(page, "lock?namespace=default")
-            page.wait_for("#work-spread", "shards owned")
+            page.wait_for("main", f"8 of {count} shards owned")
             assert "Shard" not in page.wait_for("#history", "crowd"), "the namespace's events are not the spread's"
         finally:
             done.set()
