@@ -172,7 +172,7 @@ def test_a_spread_is_explained_until_the_printed_command_retires_it(client, ask,
             "  tester  ready       3         3  0",
         ]
         assert (shown.code, "below:" in shown.out) == (exit_codes.OK, False)
-        assert len(ask("show", "feeds", "--json").json["overlapping"]) == 6
+        assert len(ask("show", "feeds", "--json").json["overlapping"]) == 7  # one has the unowned name
     assert states() == {"feeds": "stopped"}
     command = ask("show", "feeds").out.partition("then use: lessor ")[2].splitlines()[0]
     assert (run(*shlex.split(command)).code, states()) == (exit_codes.OK, {})

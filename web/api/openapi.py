@@ -318,8 +318,8 @@ SCHEMAS: Final[dict[str, Schema]] = {
         healthy=BOOLEAN,
         leader=_nullable(INTEGER),
         nodes=_array(_ref("Node")),
-        others=_array(_object(member=INTEGER, endpoint=STRING, heard=BOOLEAN)),
         conditions=_array(_ref("Condition")),
+        others=_array(_object(member=INTEGER, endpoint=STRING, heard=BOOLEAN)),
     ),
     "Overview": _object(
         held=INTEGER,
