@@ -35,7 +35,7 @@ class PreviousCluster:
         self.endpoints = [self._members[1], self._members[2]]
         for node in (1, 2):
             self._start(node)
-        until(lambda: query_status(self.endpoints, 60).leader, "a leader")
+        wait_for_upgrade(self.endpoints, version=BASELINE - 1)  # which follows the election
 
     def complete(self):
         self._start(3)
