@@ -9,7 +9,7 @@ from ...core.text import format_shell_name
 from .. import exit_codes
 from ..connection import connect_client
 from ..name_hints import connect_for_name
-from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields
+from ..names import PATH_HELP, add_name_argument, format_path, get_path, list_readings, path_fields
 from ..options import (
     add_all_namespaces,
     add_group,
@@ -130,7 +130,8 @@ def _add_preconditions(parser: Parser, *, token_required: bool) -> None:
 def run_ls(options: argparse.Namespace) -> int:
     with connect_client(options) as client:
         entries = client.registers(all_namespaces=options.all)
-    entries = [one for one in entries if (options.search or "").lower() in one.name.lower()]
+    texts = [text.lower() for text in list_readings(options.search or "")]
+    entries = [one for one in entries if any(text in one.name.lower() for text in texts)]
     objects = [
         {
             "name": entry.name,

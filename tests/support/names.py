@@ -16,6 +16,7 @@ SPELLINGS = [
     ((r"no\xa0escape",), r"no\x5cxa0escape", r"no\xa0escape"),
     (("a/b",), "'a/b'", "'a/b'"),
     (("/a/b",), "'/a/b'", "'/a/b'"),
+    ((r"/a\/b",), r"'/a\/b'", r"'/a\\/b'"),
     (("a", "b"), "/a/b", "/a/b"),
     (("a/b", "c\u200b"), r"/a\/b/c\u200b", r"'/a\\/b/c\u200b'"),
     (("dom\\user", "c"), r"/dom\\user/c", r"/dom\\user/c"),

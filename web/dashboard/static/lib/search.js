@@ -31,8 +31,10 @@ export function parseSearch() {
  */
 export function nameSearchQuery(hasMatch) {
   const { whole, split } = parseSearch();
+  const isQuoted = getParam("search").trim().endsWith("'");
   // The API matches a path without its leading slash and its escapes.
-  const toSearch = (name) => (/^\/.*\\[\\/]/s.test(name) ? splitPath(name).join("/") : name.replace(/^\/(?=.)/, ""));
+  const hasEscapes = (name) => !isQuoted && /^\/.*\\[\\/]/s.test(name);
+  const toSearch = (name) => (hasEscapes(name) ? splitPath(name).join("/") : name.replace(/^\/(?=.)/, ""));
   return split && !hasMatch(toSearch(whole))
     ? { namespace: split.namespace, search: toSearch(split.name) }
     : { search: toSearch(whole) };

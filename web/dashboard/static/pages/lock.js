@@ -143,7 +143,7 @@ function availability(details, holders, waiters, lock, { isUsed, mayBeWork }) {
 function describeHolders({ rows, total }, lock) {
   const resources = rows.map((lease) => findResource(lease, lock));
   if (total === 1 && rows.length) {
-    const [{ holder }, resource, age] = [rows[0], resources[0], rows[0].held_for];
+    const [{ holder, held_for: age }, resource] = [rows[0], resources[0]];
     const place = resource.isElsewhere ? ` on ${formatPath(resource.path)}` : "";
     return `Held by ${escapeInvisible(holder)} (${formatMode(resource)}${place}) for ${formatDuration(age)}.`;
   }

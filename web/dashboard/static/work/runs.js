@@ -6,6 +6,7 @@ import { formatDuration } from "../lib/format.js";
 import { html, nothing } from "../lib/view.js";
 
 const formatAgo = (seconds) => `${formatDuration(Math.round(seconds))} ago`;
+
 /** Say when the last success and the last failure ended. A run that was killed has only a start. */
 export function lastResults({ last_success, last_failure }, age) {
   const describe = (run) =>
