@@ -176,6 +176,7 @@ class ClaimRecord:
         hopeless: whether it has left its queue because its permit cannot fit before its timeout.
         orphaned: whether it became `detached` by outliving its session.
         unresponsive_since_ms: for such a lease, when its client was last known to be there, or 0 if it has come back.
+            For a waiter with an idempotency key, since when it is passed over, or 0.
         windows_ms: if it waits for several permits, the duration of each. `mark_ms` is then the shortest.
         queues: for such a claim, a bit for each of its resources in whose queue it has a place. If it is hopeless,
             those are the queues that it would rejoin.
@@ -233,6 +234,7 @@ class KeyRecord:
     """An idempotency key. It has either a `claim`, or the `token` of its ended lease until `ends_at_ms`.
 
     `listeners` are the sessions in which a request is waiting for the claim. A retry that gets its token clears them.
+    With a claim, `ends_at_ms` is how long its lease must last because a notice has not been acknowledged, or 0.
     """
 
     number: int

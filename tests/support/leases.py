@@ -319,7 +319,11 @@ def check_records_and_indexes(state: StateMachine) -> StateMachine:
     assert state.claims.pools._waiter_counts == Counter(record.pool for record in claims if record.pool)
     assert state.claims.pools.waiting_tasks == sum(bool(record.pool and record.chain) for record in claims)
     assert state.open_sessions.unresponsive == restored.open_sessions.unresponsive
-    absent = [record.claim for record in claims if record.session and sessions[record.session].is_absent]
+    absent = [
+        record.claim
+        for record in claims
+        if (sessions[record.session].is_absent if record.session else record.unresponsive_since_ms)
+    ]
     waiting = {record.claim for record in claims if not (record.token or record.watermark)}
     assert sorted(state.claims.passed_over.claims) == [number for number in absent if number in waiting]
     assert state.claims.passed_over.sessions.keys() <= restored.claims.passed_over.sessions.keys()
@@ -371,6 +375,7 @@ def check_waiters_are_blocked(state: StateMachine) -> None:
         is_postponed = (
             record.session in sweeps
             or record.session in state.open_sessions.unresponsive
+            or record.unresponsive_since_ms
             or sweeps.find_deletion(record)
             or sweeps.is_under_review(record)
             or 0 < state.header.grant_from <= record.claim

@@ -15,6 +15,7 @@ import lessor
 from lessor.client.sansio.extensions import keyed_claims
 from lessor.client.sansio.extensions.keyed_claims import KeyedClaims
 from lessor.core import limits
+from lessor.core.state.tables.idempotency_keys import IdempotencyKeys
 from lessor.core.wire.commands import EndSession
 from lessor.web.api.tokens import LeasesByToken
 
@@ -259,7 +260,26 @@ def test_the_place_is_kept_when_an_instance_is_killed(service, web, key, client,
 
 
 @pytest.mark.slow
-def test_a_grant_whose_notice_is_lost_is_collected(service, key, client, monkeypatch):
+def test_a_short_lease_from_the_queue_is_acknowledged(web, key, client, monkeypatch):
+    monkeypatch.setattr(limits, "IDEMPOTENCY_NOTICE_KEPT_MS", 600_000)
+    acknowledged, acknowledge = [], IdempotencyKeys.acknowledge
+
+    def record(keys, lease):
+        acknowledged.append(lease.token)
+        acknowledge(keys, lease)
+
+    monkeypatch.setattr(IdempotencyKeys, "acknowledge", record)
+    with client.lock("x"):
+        connection = start_post(web, key, BODY | {"ttl": 1, "timeout": 60})
+        until(lambda: len(client.describe("x")) == 2, "the request is queued")
+    with closing(connection):
+        token = json.load(connection.getresponse())["token"]
+    until(lambda: token in acknowledged, "the notice is acknowledged")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ttl", [600, 3])
+def test_a_grant_whose_notice_is_lost_is_collected(service, key, client, monkeypatch, ttl):
     initialize = KeyedClaims.__init__
 
     def ignore_notices(claims, protocol):
@@ -270,7 +290,7 @@ def test_a_grant_whose_notice_is_lost_is_collected(service, key, client, monkeyp
     monkeypatch.setattr(keyed_claims, "POLL_INTERVAL_MS", 10)
     with run_app(service) as web:
         with client.lock("x"):
-            connection = start_post(web, key, BODY | {"timeout": 60})
+            connection = start_post(web, key, BODY | {"ttl": ttl, "timeout": 60})
             until(lambda: len(client.describe("x")) == 2, "the request is queued")
             place = client.describe("x")[1].claim
         with closing(connection):

@@ -78,7 +78,7 @@ def test_an_old_instance_reports_no_shared_lease_for_a_key_of_a_new_one(tmp_path
 
 
 class Callers:
-    """Each takes a lock again and again. It loses some responses, and sends every retry to either instance."""
+    """Each takes a lock again and again. It loses some responses, abandons some waits, and uses either instance."""
 
     def __init__(self, ports):
         self.ports, self.stop = ports, threading.Event()
@@ -89,12 +89,18 @@ class Callers:
         for key in (f"{number}-{index}" for index in count()):
             if self.stop.is_set():
                 return
-            body = {"name": f"lock-{number % 2}", "ttl": rng.choice((30, 600)), "holder": key}
+            body = {"name": f"lock-{number % 2}", "ttl": rng.choice((8, 30, 600)), "holder": key}
             body["mode"] = "write" if number % 3 else "read"
+            if rng.random() < 0.03:
+                self._abandon(rng, f"abandoned {key}", body)
             token = self._acquire(rng, key, body)
             self.stop.wait(rng.random() * 0.1)  # the work under the lock
             while self._send(rng, "DELETE", f"/api/leases/{token}")[0] != 200:
                 pass
+
+    def _abandon(self, rng, key, body):
+        """Wait briefly, and never retry. The short TTL ends a lease whose response is lost."""
+        self._send(rng, "POST", "/api/leases", body | {"holder": key, "ttl": 0.2, "timeout": 0.02}, key)
 
     def _acquire(self, rng, key, body):
         while True:

@@ -40,6 +40,8 @@ class KeyedClaims:
         self._waiting: dict[int, dict[KeyedRequest, None]] = {}  # by claim; these have no call in flight
         self._poll_alarm = Alarm(protocol, self._poll)
         self._pings = 0  # in flight
+        self._reported: list[int] = []  # short leases whose notices are yet to be acknowledged
+        self._acknowledgement_alarm = Alarm(protocol, self._acknowledge)
         protocol.on_notice = self._on_notice
         protocol.on_session_end.append(self._wake_all)
 
@@ -108,8 +110,16 @@ class KeyedClaims:
         if status.phase != HELD:
             self._wake(status.claim)
             return
+        if status.claim in self._waiting and status.ttl_ms < limits.IDEMPOTENCY_NOTICE_KEPT_MS:
+            self._reported.append(status.claim)  # waiting lets one ping acknowledge many
+            self._acknowledgement_alarm.set(self._protocol.now_ms + status.ttl_ms // 4)
         for request in self._waiting.pop(status.claim, ()):
             request.on_done(KeyedClaim(status, request.holder))
+
+    def _acknowledge(self) -> None:
+        reported, self._reported = self._reported, []
+        for claims in batched(reported, limits.CLAIMS_PER_PING_MAX, strict=False):
+            self._protocol.call(Ping(claims), on_done=ignore_result)
 
     def _wake(self, claim: int) -> None:
         for request in list(self._waiting.get(claim, ())):

@@ -126,7 +126,12 @@ class Endings:
             self._deadlines.add(claim.ends_at_ms, kind, number)
         elif kind == WAIT_ENDS:
             self._scheduler.time_out(claim, deadline_ms)
-        elif claim.is_uncollected or not self._pins.is_pinned(claim):
+        elif not claim.is_uncollected and self._pins.is_pinned(claim):
+            return
+        elif (key := self._claims.keys.by_claim.get(number)) and key.ends_at_ms > deadline_ms:
+            self._claims.extend(claim, key.ends_at_ms)  # its notice may have been lost
+            self._context.emit_claim("renewed", claim, expires_at_ms=claim.ends_at_ms)
+        else:
             reached_max_hold = claim.ends_at_ms == claim.hold_until_ms
             self._context.stats.lateness_ms.observe(self._context.clock_ms - deadline_ms)
             self._expire(claim, causes.HELD_TOO_LONG if reached_max_hold else "")

@@ -4,7 +4,8 @@ The claim belongs to no session, so it keeps its place when the client that made
 
 - It waits for `IDEMPOTENCY_GRACE_MS` longer than its requests do, which leaves time for a retry.
 - A grant from the queue is uncollected until a request asks again. Until then, its TTL is that grace at most.
-  The exception is a lease with a moderate TTL for which a request is waiting, which a notice reports at once.
+- If a request is waiting, a notice reports the grant instead, unless its TTL is long. A notice can be lost, so a short
+  lease lasts for `IDEMPOTENCY_NOTICE_KEPT_MS` unless its client acknowledges it with a `Ping`.
 
 Only a grant that may have been reported uses up the key.
 """
@@ -52,6 +53,7 @@ class KeyedClaims:
         earlier = self._find(operation)
         if isinstance(earlier, KeyUsed):
             if record := self._keys.by_claim.get(self._claims.by_token.get(earlier.token, 0)):
+                self._keys.acknowledge(self._claims.by_number[record.claim])
                 self._keys.set_listeners(record, ())
             return earlier
         if earlier is not None:
@@ -68,13 +70,17 @@ class KeyedClaims:
 
     def leave(self, number: int) -> Cancelled:
         """Handle the `Cancel` of a listener. If other requests are still waiting, the notice makes them say so."""
-        record, claim = self._keys.by_claim[number], self._claims.by_number[number]
+        claim = self._claims.by_number[number]
         if claim.is_uncollected:
-            self._keys.notify(record, ClaimStatus.gone(number))
-            self._keys.set_listeners(record, ())
+            self._keys.dismiss_listeners(number)
         if not claim.token:
             self._claims.set_timeout(claim, limits.IDEMPOTENCY_GRACE_MS)
         return Cancelled(ClaimPhase.HELD if claim.token else ClaimPhase.WAITING)
+
+    def on_ping(self, claims: tuple[int, ...], session: Session) -> None:
+        for number in claims:
+            if self._keys.is_listening(session.record.session, number):
+                self._keys.acknowledge(self._claims.by_number[number])
 
     def withdraw(self, response: ClaimStatus, session: Session) -> None:
         """Undo a request whose response was not seen. A grant that nobody else has been given is uncollected again."""
@@ -126,6 +132,10 @@ class KeyedClaims:
         return KeyedClaim(status, request.holder)
 
     def _continue(self, record: KeyRecord, claim: ClaimRecord, wait_ms: int, session: Session) -> KeyedClaim:
+        if claim.unresponsive_since_ms:
+            self._claims.set_passed_over(claim, is_passed_over=False)
+            if self._scheduler.locks.is_ready(claim):
+                self._scheduler.grant_ready(claim.namespace, claim.resources)
         if claim.token:
             self._claims.restart_grant(claim, is_collected=True)
             self._keys.set_listeners(record, (session.record.session,))

@@ -81,20 +81,34 @@ class IdempotencyKeys:
         for session in record.listeners:
             self._context.notify(session, status)
 
-    def can_notify_of_grant(self, waiter: ClaimRecord) -> bool:
-        """Return whether a notice may report the grant that a waiter is about to get, so that nobody collects it."""
-        is_moderate = limits.IDEMPOTENCY_NOTICE_TTL_MS_MIN <= waiter.ttl_ms <= limits.IDEMPOTENCY_NOTICE_TTL_MS_MAX
-        heard_ms = self._context.clock_ms - limits.IDEMPOTENCY_GRACE_MS // 2  # a client that waits polls more often
-        return is_moderate and self.is_awaited(self.by_claim[waiter.claim], heard_ms)
+    def plan_notice(self, waiter: ClaimRecord) -> bool:
+        """Return whether a notice is to report the grant that a waiter is about to get, so that nobody collects it."""
+        record, clock_ms = self.by_claim[waiter.claim], self._context.clock_ms
+        heard_ms = clock_ms - limits.IDEMPOTENCY_GRACE_MS // 2  # a client that waits polls more often
+        if waiter.ttl_ms > limits.IDEMPOTENCY_NOTICE_TTL_MS_MAX or not self.is_awaited(record, heard_ms):
+            return False
+        if waiter.ttl_ms < limits.IDEMPOTENCY_NOTICE_KEPT_MS:
+            record.ends_at_ms = clock_ms + limits.IDEMPOTENCY_NOTICE_KEPT_MS
+            self.table.put(record.number, record)
+        return True
 
-    def find_lapse_ms(self, waiter: ClaimRecord) -> int:
-        """Return until when a request can collect the grant that a waiter is about to get."""
-        clock_ms = self._context.clock_ms
+    def acknowledge(self, lease: ClaimRecord) -> None:
+        """Let a lease end with its TTL, since its client knows of it, and has enough time left to hand it over."""
+        record = self.by_claim[lease.claim]
+        if record.ends_at_ms and 3 * (lease.ends_at_ms - self._context.clock_ms) >= lease.ttl_ms:
+            record.ends_at_ms = 0
+            self.table.put(record.number, record)
+
+    def should_pass_over(self, waiter: ClaimRecord) -> bool:
+        """Return whether a waiter whose turn has come must let others go first, until its next request."""
         # Without this, callers that use a new key for each short wait would always be behind their own abandoned
         # claims, and none of them would ever get the lock.
-        if self.follows_lapse and not self.is_awaited(self.by_claim[waiter.claim]):
-            return clock_ms
-        return max(clock_ms, min(waiter.ends_at_ms, clock_ms + limits.IDEMPOTENCY_GRACE_MS))
+        return self.follows_lapse and not self.is_awaited(self.by_claim[waiter.claim])
+
+    def dismiss_listeners(self, claim: int) -> None:
+        """Make the requests that are waiting for a claim ask again."""
+        self.notify(record := self.by_claim[claim], ClaimStatus.gone(claim))
+        self.set_listeners(record, ())
 
 
 def retire(record: KeyRecord, lease: ClaimRecord, clock_ms: int) -> None:

@@ -1,7 +1,8 @@
 """The waiting claims of absent sessions, and the head of a queue without them.
 
 Such claims stay in their queues, because moving them would make the next waiter's delay depend on their number. All of
-this follows from the sessions' records. The shortlists differ between replicas, but never change a result (P1).
+this follows from the records of sessions, and of claims with an idempotency key, which have no session. The shortlists
+differ between replicas, but never change a result (P1).
 """
 
 from collections.abc import Collection, Iterable

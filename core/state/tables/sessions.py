@@ -240,11 +240,13 @@ class Sessions:
     def add_waiter(self, claim: ClaimRecord) -> None:
         if claim.session:
             self.by_number[claim.session].waiters[claim.claim] = claim
+        elif claim.unresponsive_since_ms:
+            self.passed_over.claims[claim.claim] = None
 
     def remove_waiter(self, claim: ClaimRecord) -> None:
         if claim.session:
             del self.by_number[claim.session].waiters[claim.claim]
-            self.passed_over.claims.pop(claim.claim, None)
+        self.passed_over.claims.pop(claim.claim, None)
 
     # --- keepalives --------------------------------------------------------------------------------------------------
 

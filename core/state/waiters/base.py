@@ -53,7 +53,7 @@ class Waiters(ABC):
         return True
 
     def _is_responsive(self, claim: ClaimRecord) -> bool:
-        return claim.session not in self._sessions.unresponsive
+        return claim.session not in self._sessions.unresponsive and not claim.unresponsive_since_ms
 
     def _is_ending(self, claim: ClaimRecord) -> bool:
         return bool(self._claims.sweeps) and self._claims.is_doomed(claim)

@@ -116,8 +116,8 @@ class Scheduler:
                 continue
             if not waiters.try_serve(claim):
                 return
-            # The next in line may be able to share, or to take a name that this claim has left.
-            if claim.picked or any(resource.mode != WRITE for resource in names):
+            # The next in line may be able to share, or to take a name or a turn that this claim has left.
+            if claim.picked or claim.unresponsive_since_ms or any(resource.mode != WRITE for resource in names):
                 for candidate in self._claims.queues[namespace].grant_candidates(names):
                     heapq.heappush(candidates, candidate)
 

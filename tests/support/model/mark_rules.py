@@ -276,7 +276,8 @@ def is_hopeless(moment: Moment, marks: dict[int, Mark], claim: ClaimRecord, elap
 
 
 def _is_passed_over(moment: Moment, claim: ClaimRecord) -> bool:
-    return claim.session in moment.absent and not (claim.token or claim.watermark)
+    is_absent = claim.session in moment.absent if claim.session else claim.unresponsive_since_ms > 0
+    return is_absent and not (claim.token or claim.watermark)
 
 
 def _is_queued(moment: Moment, claim: ClaimRecord) -> bool:
@@ -309,6 +310,17 @@ def check_waiters(step: Step) -> Iterator[str]:
         free = [name for name in list_names(claim) if _is_free(after, name, claim.claim)]
         if len(free) >= after.counts[claim.claim]:
             yield f"claim {claim.claim} waits although its names are free"
+    keyed = [claim for claim in before.claims.values() if claim.is_uncollected]
+    released = {event.claim for event in step.events if event.kind == "released"}
+    skipped = {
+        claim.claim
+        for claim in keyed
+        if _is_passed_over(after, after.claims.get(claim.claim, claim)) and not _is_passed_over(before, claim)
+    }
+    for number in skipped:
+        is_awaited = any(one in after.session_owners.keys() - after.unresponsive for one in before.listeners[number])
+        if is_awaited or not any(claim.claim in released for claim in keyed):
+            yield f"claim {number} is passed over, although a request waits for it or no grant was left uncollected"
     for event in step.events:
         waiter = before.claims.get(event.claim)
         is_served = waiter is not None and not waiter.token and event.kind in ("granted", "marked")
@@ -321,7 +333,7 @@ def check_waiters(step: Step) -> Iterator[str]:
             yield f"claim {event.claim} got {names}, which it did not ask for"
         for claim in _list_lease_claims(after):
             was_ahead = not claim.token and claim.claim < event.claim and not _is_passed_over(before, claim)
-            if was_ahead and any(_overlaps(claim, name) for name in names):
+            if was_ahead and claim.claim not in skipped and any(_overlaps(claim, name) for name in names):
                 yield f"claim {event.claim} is granted before claim {claim.claim}"
 
 

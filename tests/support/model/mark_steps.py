@@ -130,6 +130,7 @@ class Moment:
         sessions = [session.record for session in state.open_sessions.in_order()]
         self.unresponsive = {record.session for record in sessions if record.unresponsive_since_ms}
         self.absent = {record.session for record in sessions if record.is_absent}
+        self.listeners = {number: key.listeners for number, key in state.claims.keys.by_claim.items()}
         self.doomed = {number for number, claim in self.claims.items() if self.sweeps and state.claims.is_doomed(claim)}
         self.blocks = [tombstone for tombstone in tables["lapses"].records() if tombstone.closed_until_ms]
         self.is_paused = any(not block.namespace for block in self.blocks)  # after a restore

@@ -1,6 +1,7 @@
 """An idempotency key gets one lease and keeps its place, whichever sessions ask (P6, P7)."""
 
 from dataclasses import replace
+from random import Random
 
 import pytest
 
@@ -32,9 +33,11 @@ from lessor.core.wire.validation import check_operation
 
 from ....support.idempotency import keyed, list_register_places, make_register_data
 from ....support.leases import StateDriver, check_consistent
+from ....support.seeds import derive_seed
 from ...support.access import KEY, Service
 
 GRACE_MS, HOUR_MS, NOW_S = limits.IDEMPOTENCY_GRACE_MS, limits.IDEMPOTENCY_RETENTION_MS, 1_800_000_000
+KEPT_MS = limits.IDEMPOTENCY_NOTICE_KEPT_MS
 
 
 class Keys(Service):
@@ -172,14 +175,31 @@ def test_a_grant_that_nobody_collects_ends_soon_and_leaves_nothing(keys):
 
 def test_a_short_ttl_starts_when_the_grant_is_collected(keys):
     blocker = keys.block()
-    keys.wait_and_leave("other")
-    keys.advance(GRACE_MS)
-    keys.ask("k", wait_ms=60_000, ttl_ms=100)
+    keys.cancel(keys.first, keys.ask("k", wait_ms=60_000, ttl_ms=100).status.claim)
     keys.release(keys.first, blocker)
     keys.advance(1_000)
     assert keys.ask("k", ttl_ms=100).status.expires_at_ms == keys.state.clock_ms + 100
     keys.advance(100)
     assert not keys.state.held
+
+
+@pytest.mark.parametrize(
+    ("after_ms", "session", "held_ms"),
+    [(100, "first", 300), (201, "first", KEPT_MS), (1_700, "first", KEPT_MS), (100, "second", KEPT_MS)],
+    ids=["in time", "too late to use it", "after its TTL", "by another session"],
+)
+def test_a_short_lease_outlasts_a_lost_notice_unless_that_is_acknowledged(keys, after_ms, session, held_ms):
+    blocker = keys.block()
+    place = keys.ask("k", wait_ms=60_000, ttl_ms=300).status.claim
+    keys.release(keys.first, blocker)
+    (notice,) = [status for status in keys.pop_notices(keys.first) if status.claim == place]
+    assert notice.expires_at_ms == keys.state.clock_ms + 300
+    keys.advance(after_ms)
+    keys.ping(getattr(keys, session), place)
+    keys.advance(held_ms - after_ms - 1)
+    assert keys.holding_token("x") == notice.token
+    keys.advance(1)
+    assert (keys.state.held, keys.ask("k", ttl_ms=300)) == (0, KeyUsed(notice.token))
 
 
 def test_a_reported_grant_survives_the_requests_that_give_up(keys):
@@ -204,6 +224,81 @@ def test_abandoned_waits_do_not_each_keep_the_lock(keys):
     keys.release(keys.first, blocker)
     keys.advance(GRACE_MS - 3_000)
     assert keys.holding_claim() == awaited
+
+
+@pytest.mark.parametrize("wait_ms", [0, 60_000])
+@pytest.mark.parametrize("is_overtaken", [False, True])
+def test_a_wait_behind_an_abandoned_one_keeps_its_place(keys, is_overtaken, wait_ms):
+    blocker = keys.block()
+    keys.wait_and_leave("abandoned")
+    keys.advance(1_000)
+    place = keys.wait_and_leave("k")
+    for _ in range(2 * is_overtaken):
+        keys.claim(keys.first, "x", wait_ms=FOREVER)
+    keys.release(keys.first, blocker)
+    keys.advance(GRACE_MS - 1_000)
+    keys.advance(999)
+    assert (keys.holding_claim() > place) == is_overtaken
+    assert keys.ask("k", session=keys.second, wait_ms=wait_ms).status.claim == place
+    if is_overtaken:
+        keys.release(keys.first, keys.holding_token("x"))
+        keys.ask("k", session=keys.second)
+    keys.advance(59_999)
+    assert keys.holding_claim() == place
+
+
+def test_a_request_that_is_passed_over_by_mistake_learns_to_ask_again(keys):
+    blocker = keys.block()
+    keys.wait_and_leave("abandoned")
+    place = keys.ask("k", session=keys.second, wait_ms=60_000).status.claim
+    keys.batch(Command(0, 0, 0, 0, ReportDisconnects((keys.second,))))
+    keys.release(keys.first, blocker)
+    keys.advance(GRACE_MS)
+    assert keys.ping(keys.second, place).claims[0].phase == GONE
+    status = keys.ask("k", session=keys.second, wait_ms=50_000).status
+    assert (status.claim, status.phase) == (place, HELD)
+
+
+def test_callers_with_a_new_key_for_each_short_wait_get_the_lock(keys):
+    blocker = keys.block()
+    for number in range(GRACE_MS // 1_000 + 2):
+        if number == 1:
+            keys.release(keys.first, blocker)
+        if keys.ask(str(number), wait_ms=10).status.token:
+            return
+        keys.ask(str(number))
+        keys.advance(1_000)
+    pytest.fail("each caller was behind the claims that it had abandoned")
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("run", range(5))
+def test_callers_that_retry_in_time_keep_their_places_among_those_that_leave(keys, run):
+    rng, blocker = Random(derive_seed(f"keyed callers {run}")), keys.claim(keys.first, "x").token
+    callers, places = {}, {}
+    for number in range(80):
+        name, mode = rng.choice(["x", "x", ("x", "a"), ("x", "b")]), rng.choice([Mode.WRITE, Mode.WRITE, Mode.READ])
+        request = keyed(str(number), name, mode=mode, wait_ms=rng.choice([0, 60_000]) + 10)
+        places[request] = keys.execute(keys.first, request).status.claim
+        keys.cancel(keys.first, places[request])
+        if rng.random() < 0.5:
+            callers[request] = keys.state.clock_ms
+        keys.advance(rng.randrange(50))
+    keys.release(keys.first, blocker)
+    has_passed_over = False
+    while callers:
+        request = min(callers, key=callers.get)
+        keys.advance(max(0, callers.pop(request) + GRACE_MS - rng.randrange(1, 500) - keys.state.clock_ms))
+        has_passed_over |= bool(keys.state.claims.passed_over.claims)
+        status = keys.execute(keys.first, request).status
+        assert status.claim == places[request]
+        if status.token:
+            keys.release(keys.first, status.token)
+        else:
+            keys.cancel(keys.first, status.claim)
+            callers[request] = keys.state.clock_ms
+    keys.advance(GRACE_MS)
+    assert (has_passed_over, keys.state.held, keys.state.waiting) == (True, 0, 0)
 
 
 def test_waits_whose_retries_come_in_time_each_keep_their_turn(keys):
@@ -237,11 +332,11 @@ def test_every_waiting_request_learns_when_to_ask_again(keys):
     [
         (30_000, "", True),
         (30_001, "", False),
-        (9_999, "", False),
+        (100, "", True),
         *[(30_000, fate, False) for fate in ("left", "dead", "silent")],
     ],
 )
-def test_a_notice_reports_only_a_moderate_lease_that_is_awaited(keys, ttl_ms, fate, is_reported):
+def test_a_notice_reports_only_a_lease_that_is_awaited_and_not_long(keys, ttl_ms, fate, is_reported):
     blocker = keys.block()
     place = keys.ask("k", session=keys.second, wait_ms=60_000, ttl_ms=ttl_ms).status.claim
     if fate == "left":
