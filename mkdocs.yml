@@ -73,6 +73,7 @@ nav:
       - start/glossary.md
   - Guides:
       - Tasks:
+          - guides/locks.md
           - guides/cookbook.md
           - guides/once.md
           - guides/rate-limits.md
@@ -84,9 +85,8 @@ nav:
           - reference/web.md
           - guides/coordination.md
       - In your application:
-          - guides/client.md
-          - guides/leases.md
           - guides/fencing.md
+          - guides/fencing-http.md
           - guides/databases.md
           - guides/outages.md
           - guides/testing.md
@@ -125,6 +125,7 @@ nav:
   - Reference:
       - Interfaces:
           - Python API: [reference/api.md]
+          - reference/errors.md
           - Command line: [reference/cli.md]
           - reference/environment.md
           - reference/http-reference.md

@@ -7,6 +7,7 @@ from functools import partial
 from types import SimpleNamespace
 
 import pytest
+from sqlalchemy.exc import InvalidRequestError
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 import lessor
@@ -540,6 +541,19 @@ def test_the_guides_asyncio_import_is_finished_by_its_successor(site, observer):
     first, second = sorted(asyncio.run(main()), key=lambda result: result is None)  # either may connect first
     assert isinstance(first, lessor.LeaseLost | StaleToken)
     assert (second, begun) == (None, [1, 2, 2, 3, 4])
+
+
+@on(("sqlite", None, "session+aiosqlite"))
+def test_the_guides_asyncio_import_fails_after_a_stray_statement(site, observer):
+    stray = '        await connection.exec_driver_sql("SELECT 1")\n        while True:'
+    text = example("# bank_import.py").text.replace("import models", "").replace("        while True:", stray)
+    exec(text, names := {"models": stacks})
+
+    async def fetch(after):
+        return [stacks.Account(id=after + 1, balance=0)] * (after < 4)
+
+    with pytest.raises(InvalidRequestError, match="already initialized"):
+        asyncio.run(names["import_accounts"](stacks.make_engine(site.database, "aiosqlite"), fetch))
 
 
 @on(("postgresql", None, "session+asyncpg session+psycopg_async"))

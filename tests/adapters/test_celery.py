@@ -628,6 +628,19 @@ def test_the_calls_of_a_watchdog_keep_one_chain(site, unique_until, unique_on, o
     assert site.count() == 1
 
 
+def test_extra_chains_are_listed_and_merge_under_the_settings_that_the_manual_advises(site):
+    def export(store):
+        send(task, countdown=60)
+
+    task = site.define(export, unique_until="start")
+    for _ in range(3):
+        send(task, task_id=str(uuid.uuid4()))
+    for message in [site.take() for _ in range(3)]:
+        site.deliver(message)
+    assert site.count() == 1
+    assert site.holders() == [site.take().headers["id"]]
+
+
 @each_until
 def test_a_successor_with_other_arguments_does_not_join_another_chain(site, unique_until):
     def export(store, page):

@@ -131,7 +131,7 @@ def test_a_pause_holds_up_every_call_until_it_ends(names: dict[str, Any]) -> Non
 
 @pytest.mark.slow
 def test_sqlite_example_records_the_token(names: dict[str, Any]) -> None:
-    run_page_of(example('sqlite3.connect("app.sqlite3")'), names)
+    run_page_of(example("guard.create_table(connection)"), names)
     with closing(sqlite3.connect("app.sqlite3")) as connection:
         assert connection.execute("SELECT day FROM reports").fetchall() == [("2024-05-17",)]
         assert connection.execute("SELECT * FROM lessor_fencing").fetchall() == [
@@ -141,7 +141,7 @@ def test_sqlite_example_records_the_token(names: dict[str, Any]) -> None:
 
 @pytest.mark.slow
 def test_file_example_records_the_token(names: dict[str, Any]) -> None:
-    run_page_of(example('FileGuard("report.csv")'), names)
+    manual.run([example('FileGuard("report.csv")')], names, "")
     assert Path("report.csv").read_bytes() == b"day,total\n2024-05-17,42\n"
     assert FileGuard("report.csv").newest() == names["lease"].token
 

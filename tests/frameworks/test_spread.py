@@ -8,8 +8,10 @@ from collections import Counter
 
 import pytest
 
+from ..docs.manual import example
 from ..support.children import read_program
 from ..support.processes import has_process_exited
+from ..support.project import ROOT
 from ..support.tiers import mostly_deep
 from ..support.waiting import until
 from .recipe import SOON_S
@@ -28,8 +30,10 @@ needs_setpriv = pytest.mark.skipif(not shutil.which("setpriv"), reason="needs se
 
 @pytest.fixture
 def site(recipe):
-    """The guide's files, with an application that logs what it does."""
+    """The guide's files and examples, with an application that logs what it does."""
     site = recipe("checkpoints.py")
+    for path in (ROOT / "examples/spread").glob("*.py"):
+        site.write(path.name, path.read_text(encoding="utf-8"))
     site.write("shop/__init__.py", read_program(__file__, "spread_shop.py"))
     site.write("chores.py", read_program(__file__, "spread_chores.py"))
     site.write("limited.py", read_program(__file__, "spread_limited.py"))
@@ -66,6 +70,9 @@ def test_a_worker_and_a_server_share_the_feeds_and_release_them_at_sigterm(recip
     pytest.importorskip("fastapi")
     site = recipe("worker.py")
     site.write("shop/__init__.py", SHOP)
+    feeds, command = example("# feeds.py\n").section()
+    site.write("feeds.py", feeds.text)
+    site.commands.append(command.text.strip())
 
     def wait_for_loads(*loads):
         def count():

@@ -93,6 +93,32 @@ def test_the_django_example_loses_no_update_of_the_current_user(django_site):
     assert "credits 2\n" in run(django_site, "python manage.py shell -c 'import run'")
 
 
+ENQUEUE = """
+from django.db import transaction
+from shop.imports import import_day, queue_import
+from shop.models import Account
+
+with transaction.atomic():  # as under ATOMIC_REQUESTS
+    print(import_day.enqueue("2027-01-30").status, Account.objects.count())
+    queue_import("2027-01-31")
+print("imported", Account.objects.count())
+"""
+
+
+@pytest.mark.slow
+def test_the_django_task_is_refused_unless_it_is_enqueued_after_the_commit(django_site):
+    site = django_site
+    site.write("shop/__init__.py", "")
+    site.write(
+        "shop/orders.py", "from .models import Account\ndef import_orders(day): Account.objects.create(balance=0)"
+    )
+    site.write("run.py", ENQUEUE)
+    run(site, "python manage.py migrate --run-syncdb")
+    output = run(site, "python manage.py shell -c 'import run'")
+    assert "FAILED 0\n" in output
+    assert "imported 1\n" in output
+
+
 def run_victim(site, file_name, command):
     """Run a program that is killed in the middle of an example's work."""
     as_printed = (site.folder / file_name).read_text()

@@ -1,4 +1,4 @@
-"""Lease timing: how long the holder may work, and when observers see it expire (P8, docs/guides/leases.md)."""
+"""Lease timing: how long the holder may work, and when observers see it expire (P8, docs/guides/locks.md)."""
 
 import datetime as dt
 import time

@@ -121,7 +121,7 @@ def test_the_main_process_of_a_container_stops(endpoint, keeper, action, status)
 @pytest.mark.root
 def test_the_documented_leader_hands_over_when_its_container_is_stopped(endpoint):
     (recipe,) = re.findall(
-        r"## A leader\n.*?```python\n(.*?)```", (ROOT / "docs/start/choosing.md").read_text(), re.DOTALL
+        r"## A leader\n.*?```python\n(.*?)```", (ROOT / "docs/guides/locks.md").read_text(), re.DOTALL
     )
     program = "import lessor, time\n" + re.sub(r"ttl=\d+", "ttl=600", recipe) + "    time.sleep(600)"
     with container(program, endpoint) as (name, process), lessor.connect(endpoint) as standby:

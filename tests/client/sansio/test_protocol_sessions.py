@@ -421,7 +421,7 @@ def test_close_releases_all_leases_and_withdraws_all_waits() -> None:
 
 
 def test_close_without_a_response_ends_at_its_deadline() -> None:
-    """As docs/guides/leases.md promises: two seconds for `close`, one at interpreter exit."""
+    """The deadline is two seconds for `close`, and one at interpreter exit."""
     assert (CLOSE_TIMEOUT_MS, SHUTDOWN_TIMEOUT_MS) == (2_000, 1_000)
     world = World()
     client = world.client()
