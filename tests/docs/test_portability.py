@@ -10,7 +10,7 @@ from ..support.project import ROOT
 from .manual import examples, manual_text
 
 DOTTED_NAME = re.compile(r"""(?<![\w/."-])lessor(?:\.[A-Za-z_]\w*)+""")  # not in a path or a string
-NOT_PYTHON = {"lessor.service", "lessor.toml", "lessor.yaml"}
+NOT_PYTHON = {"lessor.service", "lessor.toml", "lessor.yaml", "lessor.client.lock"}  # files, and a logger
 
 # Each module gets its own process, because resolving one imports others that could make the next one work.
 RESOLVE = """

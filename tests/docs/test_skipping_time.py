@@ -20,7 +20,7 @@ def test_the_examples_pass(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_the_service_with_plans_passes_its_tests(tmp_path: Path) -> None:
     (tmp_path / "service.py").write_text(example("CALLS_A_DAY =").text, encoding="utf-8")
-    run_tests(tmp_path, example("from service import api").text)
+    run_tests(tmp_path, example("# test_service.py\n").text)
 
 
 def run_tests(tmp_path: Path, source: str) -> None:

@@ -99,7 +99,10 @@ from shop.imports import import_day, queue_import
 from shop.models import Account
 
 with transaction.atomic():  # as under ATOMIC_REQUESTS
-    print(import_day.enqueue("2027-01-30").status, Account.objects.count())
+    Account.objects.create()
+    result = import_day.enqueue("2027-01-30")
+print(result.status, Account.objects.count())
+with transaction.atomic():
     queue_import("2027-01-31")
 print("imported", Account.objects.count())
 """
