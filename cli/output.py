@@ -5,9 +5,9 @@ import codecs
 import json
 import os
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import batched
 from typing import Any, Final, TextIO
 lazy import base64
 
@@ -93,7 +93,8 @@ def print_list(
         return exit_codes.OK
     start = 1 if header[0] == "NAMESPACE" and not getattr(options, "all", True) else 0
     text = ""
-    for text in format_batches(header[start:], _batch(row[start:] for row in rows), numeric_columns):
+    batches = batched((row[start:] for row in rows), BATCH_SIZE, strict=False)
+    for text in format_batches(header[start:], batches, numeric_columns):
         print(text)
     if not text:
         print_error(get_command_name(options), empty_message)
@@ -104,17 +105,11 @@ def _print_json_list(key: str, objects: Iterable[dict[str, Any]], totals: dict[s
     """Print what `print_json` would. If `objects` raises, the output is left unclosed, so that no parser accepts it."""
     head, _, tail = _format_json({key: [], **totals}).partition("]")
     has_begun = False
-    for batch in _batch(objects):
+    for batch in batched(objects, BATCH_SIZE, strict=False):
         items = _format_json(batch).removeprefix("[").removesuffix("\n]").replace("\n", "\n  ")
         print("," if has_begun else head, items, sep="", end="")
         has_begun = True
     print("\n  " if has_begun else head, "]", tail, sep="")
-
-
-def _batch(items: Iterable[Any]) -> Iterator[list[Any]]:
-    remaining = iter(items)
-    while batch := list(islice(remaining, BATCH_SIZE)):
-        yield batch
 
 
 def supports_colour(stream: TextIO) -> bool:

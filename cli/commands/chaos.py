@@ -54,7 +54,6 @@ lessor chaos --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411 --seconds 1m
 lessor chaos --local --seed 4711 --json | jq .violations
 """
 
-DEFAULT_SECONDS: Final = 30.0
 SECONDS_MAX: Final = 3600.0
 DEFAULT_CLIENTS: Final = 4
 CLIENTS_MAX: Final = 32
@@ -75,22 +74,13 @@ def register(commands: Commands[Parser]) -> None:
     )
     add_endpoints(parser)
     parser.switch("--local", env=True, help="start local nodes and inject faults into them")
+    parser.option("--nodes", env=True, parse=positive_int, default_text="3", help="with --local: the number of nodes")
     parser.option(
-        "--nodes", env=True, metavar="N", parse=positive_int, default_text="3", help="with --local: the number of nodes"
-    )
-    parser.option(
-        "--seconds",
-        env=True,
-        metavar="TIME",
-        parse=positive_duration,
-        default=DEFAULT_SECONDS,
-        default_text="30s",
-        help="how long to inject faults, at most 1h",
+        "--seconds", env=True, parse=positive_duration, default="30s", help="how long to inject faults, at most 1h"
     )
     parser.option(
         "--clients",
         env=True,
-        metavar="N",
         parse=positive_int,
         default=DEFAULT_CLIENTS,
         help=f"the number of client processes, at most {CLIENTS_MAX}",
@@ -105,7 +95,6 @@ def register(commands: Commands[Parser]) -> None:
     parser.option(
         "--seed",
         env=True,
-        metavar="N",
         parse=non_negative_int,
         default_text="random",
         help="the random seed, to repeat an earlier run",

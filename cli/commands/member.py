@@ -8,12 +8,12 @@ from typing import Any, Final
 from ...client.ops.status import ClusterStatus, change_member, query_majority, query_status
 from ...core.diagnostics.releases import describe_old_release
 from ...core.endpoints import normalize
-from ...core.errors import BadRequest, LessorError
+from ...core.errors import LessorError
 from ...core.members.copy_progress import CATCHING_UP, CopyWatch
 from ...core.wire.requests import ChangeKind, ChangeMember, MemberStatus, StatusResponse
 from ...transport.local.endpoint import find_directory
 from .. import exit_codes
-from ..options import add_group, positive_int, setup_cluster_command
+from ..options import add_group, argument_type, positive_int, setup_cluster_command
 from ..output import print_error, print_json
 from ..parser import Commands, Parser
 from ..polling import POLL_INTERVAL_S, POLL_TIMEOUT_S, Progress, poll_members
@@ -128,17 +128,11 @@ def register(commands: Commands[Parser]) -> None:
         if kind in ("add", "replace", "update"):
             optional: dict[str, Any] = {"nargs": "?"} if kind == "replace" else {}
             endpoint_help = "the address at which peers and clients reach the node"
-            parser.add_argument("endpoint", metavar="ENDPOINT", type=_parse_endpoint, help=endpoint_help, **optional)
+            parse = argument_type("ENDPOINT")(normalize)
+            parser.add_argument("endpoint", metavar="ENDPOINT", type=parse, help=endpoint_help, **optional)
         setup_cluster_command(parser, run, timeout=30.0)
         parser.set_defaults(kind=kind)
     member_can_stop.register(group)
-
-
-def _parse_endpoint(text: str) -> str:
-    try:
-        return normalize(text)
-    except BadRequest as error:
-        raise argparse.ArgumentTypeError(str(error)) from None
 
 
 def run(options: argparse.Namespace) -> int:

@@ -100,11 +100,10 @@ def _add_subcommand(group: Commands[Parser], name: str, help_: str, summary: str
 
 def _add_settings(parser: Parser) -> None:
     for name, text in DURATION_SETTINGS.items():
-        parser.option(f"--{name.replace('_', '-')}", env=True, metavar="TIME", parse=duration, help=text)
+        parser.option(f"--{name.replace('_', '-')}", env=True, parse=duration, help=text)
     parser.option(
         "--claims-max",
         env=True,
-        metavar="N",
         parse=non_negative_int,
         help="the maximum number of claims, held or waiting, and marks",
     )

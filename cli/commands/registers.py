@@ -113,14 +113,12 @@ def _add_preconditions(parser: Parser, *, token_required: bool) -> None:
     parser.option(
         "--token",
         refuses_env=True,
-        metavar="N",
         parse=positive_int,
         required=token_required,
         help="the fencing token of a lease on NAME",
     )
     parser.option(
         "--version",
-        metavar="N",
         parse=non_negative_int,
         default_text="any",
         help="the expected current version; 0 if the register must not exist",

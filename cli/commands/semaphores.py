@@ -80,9 +80,7 @@ def register(commands: Commands[Parser]) -> None:
     )
 
     parser = _add_subcommand(group, "create", "create a semaphore", CREATE_SUMMARY, CREATE_EXAMPLES)
-    parser.option(
-        "--limit", refuses_env=True, metavar="N", parse=positive_int, required=True, help="the number of units"
-    )
+    parser.option("--limit", refuses_env=True, parse=positive_int, required=True, help="the number of units")
     parser.option("--data", metavar="TEXT", default="", default_text="none", help=DATA_HELP)
     setup_client_command(parser, run_create)
 
@@ -91,9 +89,7 @@ def register(commands: Commands[Parser]) -> None:
     setup_client_command(parser, run_update)
 
     parser = _add_subcommand(group, "resize", "change a semaphore's limit", RESIZE_SUMMARY, RESIZE_EXAMPLES)
-    parser.option(
-        "--limit", refuses_env=True, metavar="N", parse=positive_int, required=True, help="the new number of units"
-    )
+    parser.option("--limit", refuses_env=True, parse=positive_int, required=True, help="the new number of units")
     setup_client_command(parser, run_resize)
 
     parser = _add_subcommand(group, "delete", "delete a semaphore", DELETE_SUMMARY, DELETE_EXAMPLES)

@@ -84,7 +84,6 @@ def register(commands: Commands[Parser]) -> None:
     parser.option(
         "--store",
         env=True,
-        metavar="STORE",
         parse=parse_store_url,
         default_text="none",
         redact=lambda text: str(parse_store_url(text)),

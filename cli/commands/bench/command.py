@@ -84,26 +84,12 @@ def register(commands: Commands[Parser]) -> None:
         env=True,
         metavar="LIST",
         parse=positive_int_list,
-        default=[1, 16, 64],
-        default_text="1,16,64",
+        default="1,16,64",
         help="worker counts to measure, one run each",
     )
+    parser.option("--seconds", env=True, parse=positive_duration, default="5s", help="the duration of each run")
     parser.option(
-        "--seconds",
-        env=True,
-        metavar="TIME",
-        parse=positive_duration,
-        default=5.0,
-        default_text="5s",
-        help="the duration of each run",
-    )
-    parser.option(
-        "--processes",
-        env=True,
-        metavar="N",
-        parse=positive_int,
-        default=1,
-        help="spread the workers over N client processes",
+        "--processes", env=True, parse=positive_int, default=1, help="spread the workers over N client processes"
     )
     parser.option(
         "--nodes", env=True, metavar="N", parse=_parse_node_count, default=3, help="the size of the local cluster"
@@ -116,12 +102,7 @@ def register(commands: Commands[Parser]) -> None:
         default_text="the system's temporary directory",
         help="an existing directory for the local cluster's data",
     )
-    parser.option(
-        "--endpoints",
-        metavar="LIST",
-        parse=endpoint_list,
-        help="measure this service instead of starting a cluster",
-    )
+    parser.option("--endpoints", parse=endpoint_list, help="measure this service instead of starting a cluster")
     parser.switch("--secure", env=True, help="encrypt the local cluster's connections")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)

@@ -57,7 +57,6 @@ PRIMARY_TTL_MAX_S: Final = 10.0
 machine. Two thirds of the run remain after the kill, so the lease survives only if the new leader renews it."""
 SECONDS_MIN: Final = 4.0
 SECONDS_MAX: Final = 40.0
-DEFAULT_SECONDS: Final = 12.0
 DEFAULT_PORT: Final = 9009
 OVERALL_TIMEOUT_S: Final = int(SECONDS_MAX) + 18
 """The longest run plus time for startup and shutdown, so that the demo always exits within a minute."""
@@ -101,17 +100,14 @@ def register(commands: Commands[Parser]) -> None:
     parser.option(
         "--seconds",
         env=True,
-        metavar="TIME",
         parse=duration,
-        default=DEFAULT_SECONDS,
-        default_text="12s",
+        default="12s",
         help=f"how long the clients compete, {SECONDS_MIN:g}s to {SECONDS_MAX:g}s",
     )
     parser.switch("--web", env=True, help="run an example workload with the dashboard until Ctrl-C")
     parser.option(
         "--web-port",
         env=True,
-        metavar="PORT",
         parse=port,
         default=DEFAULT_PORT,
         help="the dashboard's port, with --web; 0 picks a free port",

@@ -51,15 +51,7 @@ def register(commands: Commands[Parser]) -> None:
         failure="the service is unavailable (only when printing once)",
     )
     add_endpoints(parser)
-    parser.option(
-        "--every",
-        env=True,
-        metavar="TIME",
-        parse=positive_duration,
-        default=1.0,
-        default_text="1s",
-        help="the refresh interval",
-    )
+    parser.option("--every", env=True, parse=positive_duration, default="1s", help="the refresh interval")
     parser.switch("--once", env=True, help="print once, without truncating to the terminal height")
     parser.set_defaults(run=run, parser=parser, request_timeout=2.0)
 
