@@ -4,9 +4,8 @@ from ..core import limits
 from ..core.errors import BadRequest
 from ..core.value import frozen
 from ..core.wire.access import ALL_NAMESPACES, UNCHANGED, Allow, Grant, KeyInfo, KeyPage, ListKeys, Quota, Revoke, Right
-from .errors import expect
 from .normalization import normalize
-from .operations import PreparedRequest, Steps, parse_changed
+from .operations import PreparedRequest, Steps, parse_changed, read_pages
 from .resources import Name, to_path
 from .warnings import warn_caller
 
@@ -75,16 +74,9 @@ def revoke_key(
     return PreparedRequest(Revoke(name, _parse_key(key), _make_grants(right, namespace, under)), parse=parse_changed)
 
 
-def list_rules() -> Steps[list[KeyRule]]:
-    """Fetch all rules, one page at a time."""
-    key_rules: list[KeyRule] = []
-    cursor = 0
-    while True:
-        page = expect((yield ListKeys(cursor, limits.KEYS_PAGE_MAX)), KeyPage)
-        key_rules += [to_key_rule(info) for info in page.keys]
-        cursor = page.cursor
-        if not cursor:
-            return key_rules
+def list_keys() -> Steps[list[KeyInfo]]:
+    pages = yield from read_pages(KeyPage, lambda cursor: ListKeys(cursor, limits.KEYS_PAGE_MAX))
+    return [info for page in pages for info in page.keys]
 
 
 def to_key_rule(info: KeyInfo) -> KeyRule:

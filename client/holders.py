@@ -144,16 +144,3 @@ def check(namespace: str, path: tuple[str, ...], holder: str) -> Steps[ClaimInfo
     if lease is None:
         raise NotHeldError(f"{holder!r} does not hold {format_name(path)}")
     return lease
-
-
-@frozen
-class Token:
-    """An assertion that a holder has a lease, which can be verified later (Juju's Token)."""
-
-    namespace: str
-    path: tuple[str, ...]
-    holder: str
-
-    def check(self) -> Steps[ClaimInfo]:
-        """Return the lease, or raise NotHeldError if the holder does not have it."""
-        return check(self.namespace, self.path, self.holder)

@@ -4,6 +4,7 @@ This module does no I/O, so the blocking and asyncio clients share it.
 """
 
 from collections.abc import Callable, Generator
+from functools import partial
 from typing import Final, Protocol, cast
 
 from ..core import limits
@@ -11,6 +12,7 @@ from ..core.errors import BadRequest
 from ..core.text import format_name
 from ..core.value import frozen
 from ..core.wire import results
+from ..core.wire.access import KeyPage
 from ..core.wire.commands import (
     ANY_VERSION,
     KEEP,
@@ -383,12 +385,8 @@ def erase_register(namespace: str, name: Name, token: int, version: int | None) 
 def purge_registers(namespace: str, path: tuple[str, ...], *, below: bool, version: int | None) -> Steps[int]:
     """Erase a register without holding a lease, recursively if `below` is set. Return the number erased."""
     expected = ANY_VERSION if version is None else version
-    count = cursor = 0
-    while True:
-        page = expect((yield PurgeRegisters(namespace, path, below, expected, cursor)), Purged)
-        count, cursor = count + page.count, page.cursor
-        if not cursor:
-            return count
+    pages = yield from read_pages(Purged, partial(PurgeRegisters, namespace, path, below, expected))
+    return sum([page.count for page in pages])
 
 
 def list_registers(namespace: str, name: Name | None, *, data: bool) -> Steps[list[RegisterView]]:
@@ -522,18 +520,22 @@ def break_lease(token: int, reason: str) -> PreparedRequest[None]:
 # --- listings and events ---------------------------------------------------------------------------------------------
 
 
+def read_pages[P: (ClaimNumbers, KeyPage, Purged, RecordPage)](
+    page_type: type[P], query: Callable[[int], Operation]
+) -> Steps[list[P]]:
+    """Send `query(cursor)` with the cursor of each page, starting with 0, until a page has none."""
+    pages = [expect((yield query(0)), page_type)]
+    while pages[-1].cursor:
+        pages.append(expect((yield query(pages[-1].cursor)), page_type))
+    return pages
+
+
 def list_records[InfoT, T](
     kind: str, namespace: str, info_type: type[InfoT], *, view: Callable[[InfoT], T]
 ) -> Steps[list[T]]:
     """Fetch every page of a listing, and convert each record with `view`."""
-    views: list[T] = []
-    cursor = 0
-    while True:
-        page = expect((yield ListRecords(kind, namespace, cursor, limits.LIST_PAGE_MAX)), RecordPage)
-        views += [view(expect(record, info_type)) for record in page.records]
-        cursor = page.cursor
-        if not cursor:
-            return views
+    pages = yield from read_pages(RecordPage, lambda cursor: ListRecords(kind, namespace, cursor, limits.LIST_PAGE_MAX))
+    return [view(expect(record, info_type)) for page in pages for record in page.records]
 
 
 def list_claims(namespace: str, cluster: ClusterView) -> Steps[list[LeaseView]]:
@@ -603,17 +605,11 @@ def _complete_page(
     views = _to_lease_views(page, cluster.anchor)
     if not page.cursor:
         return views
-    rest = yield from _read_claims(namespace, path, (yield from _list_overlapping(namespace, path)), views, cluster)
+    found = yield from read_pages(
+        ClaimNumbers, lambda at: ListOverlapping(namespace, path, at, limits.CLAIMS_SEARCH_MAX)
+    )
+    rest = yield from _read_claims(namespace, path, found, views, cluster)
     return views + select_overlapping(rest, path)
-
-
-def _list_overlapping(namespace: str, path: tuple[str, ...]) -> Steps[list[ClaimNumbers]]:
-    pages: list[ClaimNumbers] = []
-    cursor = 0
-    while True:
-        pages.append(expect((yield ListOverlapping(namespace, path, cursor, limits.CLAIMS_SEARCH_MAX)), ClaimNumbers))
-        if not (cursor := pages[-1].cursor):
-            return pages
 
 
 def _read_claims(

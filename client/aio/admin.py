@@ -54,7 +54,7 @@ class AdminClient:
         [('workers', 3, 4)]
         True
         """
-        await self._run(operations.create_semaphore(self.namespace, name, limit, data), to_deadline(timeout))
+        await self._run(operations.create_semaphore(self.namespace, name, limit, data), timeout)
 
     async def update_semaphore(self, name: Name, data: bytes, *, timeout: Duration | None = None) -> bool:
         """Replace a semaphore's data. Return False if it already had this data.
@@ -62,7 +62,7 @@ class AdminClient:
         Raises:
             NoSuchSemaphore: the semaphore does not exist.
         """
-        return await self._run(operations.update_semaphore(self.namespace, name, data), to_deadline(timeout))
+        return await self._run(operations.update_semaphore(self.namespace, name, data), timeout)
 
     async def resize_semaphore(self, name: Name, limit: int, *, timeout: Duration | None = None) -> bool:
         """Change a semaphore's limit. Return False if it already had this limit.
@@ -84,7 +84,7 @@ class AdminClient:
         True
         two at a time
         """
-        return await self._run(operations.resize_semaphore(self.namespace, name, limit), to_deadline(timeout))
+        return await self._run(operations.resize_semaphore(self.namespace, name, limit), timeout)
 
     async def delete_semaphore(self, name: Name, *, force: bool = False, timeout: Duration | None = None) -> None:
         """Delete a semaphore. With `force`, delete it even if it is in use, and notify its holders and waiters.
@@ -93,7 +93,7 @@ class AdminClient:
             NoSuchSemaphore: the semaphore does not exist.
             SemaphoreInUse: the semaphore has holders or waiters.
         """
-        await self._run(operations.delete_semaphore(self.namespace, name, force=force), to_deadline(timeout))
+        await self._run(operations.delete_semaphore(self.namespace, name, force=force), timeout)
 
     async def pin(self, name: Name, entity: str, *, timeout: Duration | None = None) -> bool:
         """Prevent the leases on a name from expiring until `entity` unpins it.
@@ -112,14 +112,14 @@ class AdminClient:
         [('x', ('upgrade',))]
         True
         """
-        return await self._run(operations.pin(self.namespace, name, entity), to_deadline(timeout))
+        return await self._run(operations.pin(self.namespace, name, entity), timeout)
 
     async def unpin(self, name: Name, entity: str, *, timeout: Duration | None = None) -> bool:
         """Remove `entity`'s pin. Return False if there was no such pin.
 
         Once it is no longer pinned, a lease that is past its TTL expires immediately.
         """
-        return await self._run(operations.unpin(self.namespace, name, entity), to_deadline(timeout))
+        return await self._run(operations.unpin(self.namespace, name, entity), timeout)
 
     async def claim(
         self, name: Name, holder: str, duration: Duration, data: bytes = b"", *, timeout: Duration | None = None
@@ -149,7 +149,7 @@ class AdminClient:
             holders.claim(
                 self.namespace, path, normalize(holder), ttl_ms, normalize(data), clock_ms=self._lease_clock_ms
             ),
-            to_deadline(timeout),
+            timeout,
         )
         return lease.token
 
@@ -170,7 +170,7 @@ class AdminClient:
                 ttl_to_milliseconds(duration, "duration"),
                 clock_ms=self._lease_clock_ms,
             ),
-            to_deadline(timeout),
+            timeout,
         )
         return lease.token
 
@@ -180,9 +180,7 @@ class AdminClient:
         Raises:
             NotHeldError: the name is held by someone else.
         """
-        return await self._run_steps(
-            holders.revoke(self.namespace, to_path(name), normalize(holder)), to_deadline(timeout)
-        )
+        return await self._run_steps(holders.revoke(self.namespace, to_path(name), normalize(holder)), timeout)
 
     async def check_holder(self, name: Name, holder: str, *, timeout: Duration | None = None) -> int:
         """Return the token of `holder`'s lease, like Juju's Token.Check.
@@ -190,9 +188,7 @@ class AdminClient:
         Raises:
             NotHeldError: `holder` does not hold the lease.
         """
-        lease = await self._run_steps(
-            holders.check(self.namespace, to_path(name), normalize(holder)), to_deadline(timeout)
-        )
+        lease = await self._run_steps(holders.check(self.namespace, to_path(name), normalize(holder)), timeout)
         return lease.token
 
     async def create_namespace(
@@ -240,7 +236,7 @@ class AdminClient:
             lock_delay=lock_delay,
             claims_max=claims_max,
         )
-        await self._run(operations.create_namespace(name, config), to_deadline(timeout))
+        await self._run(operations.create_namespace(name, config), timeout)
 
     async def alter_namespace(
         self,
@@ -268,7 +264,7 @@ class AdminClient:
             lock_delay=lock_delay,
             claims_max=claims_max,
         )
-        return await self._run(operations.alter_namespace(name, config), to_deadline(timeout))
+        return await self._run(operations.alter_namespace(name, config), timeout)
 
     async def drop_namespace(self, name: str, *, force: bool = False, timeout: Duration | None = None) -> None:
         """Delete a namespace. With `force`, delete its contents too.
@@ -277,17 +273,15 @@ class AdminClient:
             NoSuchNamespace: the namespace is empty and was never created.
             NamespaceInUse: the namespace is not empty.
         """
-        await self._run(operations.drop_namespace(name, force=force), to_deadline(timeout))
+        await self._run(operations.drop_namespace(name, force=force), timeout)
 
     async def describe_namespace(self, name: str | None = None, *, timeout: Duration | None = None) -> Namespace:
         """Return the settings and usage of a namespace, by default the client's own."""
-        return await self._run(
-            operations.describe_namespace(self.namespace if name is None else name), to_deadline(timeout)
-        )
+        return await self._run(operations.describe_namespace(self.namespace if name is None else name), timeout)
 
     async def read_register(self, name: Name, *, timeout: Duration | None = None) -> Register:
         """Return a name's fenced register. The result is falsy if nothing is stored."""
-        return await self._run(operations.read_register(self.namespace, name), to_deadline(timeout))
+        return await self._run(operations.read_register(self.namespace, name), timeout)
 
     async def write_register(
         self, name: Name, data: bytes, token: int, *, version: int | None = None, timeout: Duration | None = None
@@ -308,15 +302,13 @@ class AdminClient:
         b'day 5'
         True
         """
-        return await self._run(
-            operations.write_register(self.namespace, name, token, data, version), to_deadline(timeout)
-        )
+        return await self._run(operations.write_register(self.namespace, name, token, data, version), timeout)
 
     async def erase_register(
         self, name: Name, token: int, *, version: int | None = None, timeout: Duration | None = None
     ) -> bool:
         """Erase a name's fenced register. Return False if there was none. See `write_register` for the exceptions."""
-        return await self._run(operations.erase_register(self.namespace, name, token, version), to_deadline(timeout))
+        return await self._run(operations.erase_register(self.namespace, name, token, version), timeout)
 
     async def purge_registers(
         self, name: Name, *, below: bool = False, version: int | None = None, timeout: Duration | None = None
@@ -338,8 +330,7 @@ class AdminClient:
         1
         """
         return await self._run_steps(
-            operations.purge_registers(self.namespace, to_path(name), below=below, version=version),
-            to_deadline(timeout),
+            operations.purge_registers(self.namespace, to_path(name), below=below, version=version), timeout
         )
 
     async def transact(self, transaction: Transaction, *, timeout: Duration | None = None) -> None:
@@ -356,7 +347,7 @@ class AdminClient:
         >>> run(example)
         b'day 5'
         """
-        await self._run(operations.transact(transaction), to_deadline(timeout))
+        await self._run(operations.transact(transaction), timeout)
 
     async def break_lease(self, token: int, reason: str, *, timeout: Duration | None = None) -> None:
         """Forcibly end the lease with this token. Its holder is notified and receives `reason`.
@@ -372,7 +363,7 @@ class AdminClient:
         >>> run(example)
         host h7 is gone
         """
-        await self._run(operations.break_lease(token, reason), to_deadline(timeout))
+        await self._run(operations.break_lease(token, reason), timeout)
 
     async def events(
         self, name: Name | None = None, *, since: int, below: bool = False, timeout: Duration | None = None
@@ -390,8 +381,7 @@ class AdminClient:
         ['granted']
         """
         return await self._run(
-            operations.events_since("" if name is None else self.namespace, name, since, below=below),
-            to_deadline(timeout),
+            operations.events_since("" if name is None else self.namespace, name, since, below=below), timeout
         )
 
     async def revision(self, *, timeout: Duration | None = None) -> int:
@@ -400,7 +390,7 @@ class AdminClient:
         To avoid missing changes, call this first, then `describe` or `leases`, then `watch(..., since=revision)`. The
         watch may repeat changes that those results already reflect.
         """
-        return (await self._run(operations.latest_revision(), to_deadline(timeout))).revision
+        return (await self._run(operations.latest_revision(), timeout)).revision
 
     def transaction(self) -> Transaction:
         """Return an empty transaction for this namespace. Add checks and steps to it, then pass it to `transact`."""
@@ -410,15 +400,14 @@ class AdminClient:
         """Return the explicitly created semaphores in this namespace, or in all namespaces."""
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
         return await self._run_steps(
-            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.to_semaphore),
-            to_deadline(timeout),
+            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.to_semaphore), timeout
         )
 
     async def pins(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[Pinned]:
         """Return the pinned names and the entities that pin them, in this namespace or in all namespaces."""
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
         return await self._run_steps(
-            operations.list_records("pins", namespace, PinInfo, view=operations.to_pinned), to_deadline(timeout)
+            operations.list_records("pins", namespace, PinInfo, view=operations.to_pinned), timeout
         )
 
     async def registers(
@@ -451,12 +440,12 @@ class AdminClient:
         [('cluster/leader', b'db-1')]
         """
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
-        return await self._run_steps(operations.list_registers(namespace, name, data=data), to_deadline(timeout))
+        return await self._run_steps(operations.list_registers(namespace, name, data=data), timeout)
 
     async def namespaces(self, *, timeout: Duration | None = None) -> list[Namespace]:
         """Return all namespaces, including those that are in use but were never explicitly created."""
         return await self._run_steps(
-            operations.list_records("namespaces", "", NamespaceInfo, view=operations.to_namespace), to_deadline(timeout)
+            operations.list_records("namespaces", "", NamespaceInfo, view=operations.to_namespace), timeout
         )
 
     async def sessions(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[Session]:
@@ -469,7 +458,7 @@ class AdminClient:
         [1]
         """
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
-        return await self._run_steps(operations.search_sessions(namespace), to_deadline(timeout))
+        return await self._run_steps(operations.search_sessions(namespace), timeout)
 
     async def allow_key(
         self,
@@ -516,8 +505,7 @@ class AdminClient:
         True []
         """
         return await self._run(
-            access.allow_key(name, key, right, namespace, under, (sessions, claims, requests, bytes)),
-            to_deadline(timeout),
+            access.allow_key(name, key, right, namespace, under, (sessions, claims, requests, bytes)), timeout
         )
 
     async def revoke_key(
@@ -537,11 +525,11 @@ class AdminClient:
         Raises:
             BadRequest: `namespace` or `under` is given with neither a key nor a right; nothing was revoked.
         """
-        return await self._run(access.revoke_key(name, key, right, namespace, under), to_deadline(timeout))
+        return await self._run(access.revoke_key(name, key, right, namespace, under), timeout)
 
     async def keys(self, *, timeout: Duration | None = None) -> list[KeyRule]:
         """Return the keys stored in the cluster, with their rights. Keys in the nodes' key files have all rights."""
-        return await self._run_steps(access.list_rules(), to_deadline(timeout))
+        return list(map(access.to_key_rule, await self._run_steps(access.list_keys(), timeout)))
 
     async def _execute(self, operation: Operation, deadline_ms: int | None = None) -> Result:
         """Validate and send an operation, and return its raw result."""
@@ -551,13 +539,16 @@ class AdminClient:
         result: Result = await self._connection.request(with_deadline(start, deadline_ms))
         return result
 
-    async def _run[T](self, request: PreparedRequest[T], deadline_ms: int | None) -> T:
-        return request.parse(await self._execute(request.operation, deadline_ms))
+    async def _run[T](self, request: PreparedRequest[T], timeout: Duration | None) -> T:
+        return request.parse(await self._execute(request.operation, to_deadline(timeout)))
 
     def _lease_clock_ms(self) -> int:
         return self._connection.protocol.anchor.clock_ms
 
-    async def _run_steps[T](self, steps: Steps[T], deadline_ms: int | None) -> T:
+    async def _run_steps[T](self, steps: Steps[T], timeout: Duration | None = None) -> T:
+        return await self._run_steps_until(steps, to_deadline(timeout))
+
+    async def _run_steps_until[T](self, steps: Steps[T], deadline_ms: int | None) -> T:
         operation = next(steps)
         while True:
             try:

@@ -7,7 +7,6 @@ from ...core.wire.events import Event
 from ..errors import LessorError
 from ..sansio.watch import WatchState
 from .connection import AsyncConnection
-from .recipes.watching import wake_only_for
 from .watch import Watch
 
 RETRY_S: Final = 1.0
@@ -28,7 +27,7 @@ class Relay:
         self._kinds = kinds
         self._notify = notify
         watch = Watch(connection, WatchState(namespace, path, None, below=False))
-        self._watch = wake_only_for(watch, is_wanted=lambda event: event.kind in kinds)
+        self._watch = watch._wake_only_for(lambda event: event.kind in kinds)
 
     async def run(self) -> None:
         """Relay events until `close` is called."""

@@ -10,10 +10,6 @@ from ..resources import Name, to_path
 def check_name_and_ttl(name: Name, ttl: Duration | None) -> None:
     """Validate a recipe's arguments on construction, raising BadRequest if either is invalid."""
     check_path(to_path(name))
-    check_ttl(ttl)
-
-
-def check_ttl(ttl: Duration | None) -> None:
     if ttl is not None:
         ttl_to_milliseconds(ttl)
 

@@ -51,7 +51,7 @@ class AdminClient:
         True
         >>> client.delete_semaphore("workers")
         """
-        self._run(operations.create_semaphore(self.namespace, name, limit, data), to_deadline(timeout))
+        self._run(operations.create_semaphore(self.namespace, name, limit, data), timeout)
 
     def update_semaphore(self, name: Name, data: bytes, *, timeout: Duration | None = None) -> bool:
         """Replace a semaphore's data. Return False if it already had this data.
@@ -59,7 +59,7 @@ class AdminClient:
         Raises:
             NoSuchSemaphore: the semaphore does not exist.
         """
-        return self._run(operations.update_semaphore(self.namespace, name, data), to_deadline(timeout))
+        return self._run(operations.update_semaphore(self.namespace, name, data), timeout)
 
     def resize_semaphore(self, name: Name, limit: int, *, timeout: Duration | None = None) -> bool:
         """Change a semaphore's limit. Return False if it already had this limit.
@@ -79,7 +79,7 @@ class AdminClient:
         two at a time
         >>> client.delete_semaphore("workers")
         """
-        return self._run(operations.resize_semaphore(self.namespace, name, limit), to_deadline(timeout))
+        return self._run(operations.resize_semaphore(self.namespace, name, limit), timeout)
 
     def delete_semaphore(self, name: Name, *, force: bool = False, timeout: Duration | None = None) -> None:
         """Delete a semaphore. With `force`, delete it even if it is in use, and notify its holders and waiters.
@@ -88,7 +88,7 @@ class AdminClient:
             NoSuchSemaphore: the semaphore does not exist.
             SemaphoreInUse: the semaphore has holders or waiters.
         """
-        self._run(operations.delete_semaphore(self.namespace, name, force=force), to_deadline(timeout))
+        self._run(operations.delete_semaphore(self.namespace, name, force=force), timeout)
 
     def pin(self, name: Name, entity: str, *, timeout: Duration | None = None) -> bool:
         """Prevent the leases on a name from expiring until `entity` unpins it.
@@ -105,14 +105,14 @@ class AdminClient:
         >>> print(client.unpin("x", "upgrade"))
         True
         """
-        return self._run(operations.pin(self.namespace, name, entity), to_deadline(timeout))
+        return self._run(operations.pin(self.namespace, name, entity), timeout)
 
     def unpin(self, name: Name, entity: str, *, timeout: Duration | None = None) -> bool:
         """Remove `entity`'s pin. Return False if there was no such pin.
 
         Once it is no longer pinned, a lease that is past its TTL expires immediately.
         """
-        return self._run(operations.unpin(self.namespace, name, entity), to_deadline(timeout))
+        return self._run(operations.unpin(self.namespace, name, entity), timeout)
 
     def claim(
         self, name: Name, holder: str, duration: Duration, data: bytes = b"", *, timeout: Duration | None = None
@@ -140,7 +140,7 @@ class AdminClient:
             holders.claim(
                 self.namespace, path, normalize(holder), ttl_ms, normalize(data), clock_ms=self._lease_clock_ms
             ),
-            to_deadline(timeout),
+            timeout,
         )
         return lease.token
 
@@ -161,7 +161,7 @@ class AdminClient:
                 ttl_to_milliseconds(duration, "duration"),
                 clock_ms=self._lease_clock_ms,
             ),
-            to_deadline(timeout),
+            timeout,
         )
         return lease.token
 
@@ -171,7 +171,7 @@ class AdminClient:
         Raises:
             NotHeldError: the name is held by someone else.
         """
-        return self._run_steps(holders.revoke(self.namespace, to_path(name), normalize(holder)), to_deadline(timeout))
+        return self._run_steps(holders.revoke(self.namespace, to_path(name), normalize(holder)), timeout)
 
     def check_holder(self, name: Name, holder: str, *, timeout: Duration | None = None) -> int:
         """Return the token of `holder`'s lease, like Juju's Token.Check.
@@ -179,7 +179,7 @@ class AdminClient:
         Raises:
             NotHeldError: `holder` does not hold the lease.
         """
-        lease = self._run_steps(holders.check(self.namespace, to_path(name), normalize(holder)), to_deadline(timeout))
+        lease = self._run_steps(holders.check(self.namespace, to_path(name), normalize(holder)), timeout)
         return lease.token
 
     def create_namespace(
@@ -225,7 +225,7 @@ class AdminClient:
             lock_delay=lock_delay,
             claims_max=claims_max,
         )
-        self._run(operations.create_namespace(name, config), to_deadline(timeout))
+        self._run(operations.create_namespace(name, config), timeout)
 
     def alter_namespace(
         self,
@@ -253,7 +253,7 @@ class AdminClient:
             lock_delay=lock_delay,
             claims_max=claims_max,
         )
-        return self._run(operations.alter_namespace(name, config), to_deadline(timeout))
+        return self._run(operations.alter_namespace(name, config), timeout)
 
     def drop_namespace(self, name: str, *, force: bool = False, timeout: Duration | None = None) -> None:
         """Delete a namespace. With `force`, delete its contents too.
@@ -262,15 +262,15 @@ class AdminClient:
             NoSuchNamespace: the namespace is empty and was never created.
             NamespaceInUse: the namespace is not empty.
         """
-        self._run(operations.drop_namespace(name, force=force), to_deadline(timeout))
+        self._run(operations.drop_namespace(name, force=force), timeout)
 
     def describe_namespace(self, name: str | None = None, *, timeout: Duration | None = None) -> Namespace:
         """Return the settings and usage of a namespace, by default the client's own."""
-        return self._run(operations.describe_namespace(self.namespace if name is None else name), to_deadline(timeout))
+        return self._run(operations.describe_namespace(self.namespace if name is None else name), timeout)
 
     def read_register(self, name: Name, *, timeout: Duration | None = None) -> Register:
         """Return a name's fenced register. The result is falsy if nothing is stored."""
-        return self._run(operations.read_register(self.namespace, name), to_deadline(timeout))
+        return self._run(operations.read_register(self.namespace, name), timeout)
 
     def write_register(
         self, name: Name, data: bytes, token: int, *, version: int | None = None, timeout: Duration | None = None
@@ -289,13 +289,13 @@ class AdminClient:
         b'day 5'
         True
         """
-        return self._run(operations.write_register(self.namespace, name, token, data, version), to_deadline(timeout))
+        return self._run(operations.write_register(self.namespace, name, token, data, version), timeout)
 
     def erase_register(
         self, name: Name, token: int, *, version: int | None = None, timeout: Duration | None = None
     ) -> bool:
         """Erase a name's fenced register. Return False if there was none. See `write_register` for the exceptions."""
-        return self._run(operations.erase_register(self.namespace, name, token, version), to_deadline(timeout))
+        return self._run(operations.erase_register(self.namespace, name, token, version), timeout)
 
     def purge_registers(
         self, name: Name, *, below: bool = False, version: int | None = None, timeout: Duration | None = None
@@ -315,8 +315,7 @@ class AdminClient:
         1
         """
         return self._run_steps(
-            operations.purge_registers(self.namespace, to_path(name), below=below, version=version),
-            to_deadline(timeout),
+            operations.purge_registers(self.namespace, to_path(name), below=below, version=version), timeout
         )
 
     def transact(self, transaction: Transaction, *, timeout: Duration | None = None) -> None:
@@ -331,7 +330,7 @@ class AdminClient:
         >>> print(client.read_register("ledger").data)
         b'day 5'
         """
-        self._run(operations.transact(transaction), to_deadline(timeout))
+        self._run(operations.transact(transaction), timeout)
 
     def break_lease(self, token: int, reason: str, *, timeout: Duration | None = None) -> None:
         """Forcibly end the lease with this token. Its holder is notified and receives `reason`.
@@ -345,7 +344,7 @@ class AdminClient:
         >>> print(lease.lost_reason)
         host h7 is gone
         """
-        self._run(operations.break_lease(token, reason), to_deadline(timeout))
+        self._run(operations.break_lease(token, reason), timeout)
 
     def events(
         self, name: Name | None = None, *, since: int, below: bool = False, timeout: Duration | None = None
@@ -361,8 +360,7 @@ class AdminClient:
         ['granted']
         """
         return self._run(
-            operations.events_since("" if name is None else self.namespace, name, since, below=below),
-            to_deadline(timeout),
+            operations.events_since("" if name is None else self.namespace, name, since, below=below), timeout
         )
 
     def revision(self, *, timeout: Duration | None = None) -> int:
@@ -371,7 +369,7 @@ class AdminClient:
         To avoid missing changes, call this first, then `describe` or `leases`, then `watch(..., since=revision)`. The
         watch may repeat changes that those results already reflect.
         """
-        return self._run(operations.latest_revision(), to_deadline(timeout)).revision
+        return self._run(operations.latest_revision(), timeout).revision
 
     def transaction(self) -> Transaction:
         """Return an empty transaction for this namespace. Add checks and steps to it, then pass it to `transact`."""
@@ -381,16 +379,13 @@ class AdminClient:
         """Return the explicitly created semaphores in this namespace, or in all namespaces."""
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
         return self._run_steps(
-            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.to_semaphore),
-            to_deadline(timeout),
+            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.to_semaphore), timeout
         )
 
     def pins(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[Pinned]:
         """Return the pinned names and the entities that pin them, in this namespace or in all namespaces."""
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
-        return self._run_steps(
-            operations.list_records("pins", namespace, PinInfo, view=operations.to_pinned), to_deadline(timeout)
-        )
+        return self._run_steps(operations.list_records("pins", namespace, PinInfo, view=operations.to_pinned), timeout)
 
     def registers(
         self,
@@ -420,12 +415,12 @@ class AdminClient:
         [('cluster/leader', b'db-1')]
         """
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
-        return self._run_steps(operations.list_registers(namespace, name, data=data), to_deadline(timeout))
+        return self._run_steps(operations.list_registers(namespace, name, data=data), timeout)
 
     def namespaces(self, *, timeout: Duration | None = None) -> list[Namespace]:
         """Return all namespaces, including those that are in use but were never explicitly created."""
         return self._run_steps(
-            operations.list_records("namespaces", "", NamespaceInfo, view=operations.to_namespace), to_deadline(timeout)
+            operations.list_records("namespaces", "", NamespaceInfo, view=operations.to_namespace), timeout
         )
 
     def sessions(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[Session]:
@@ -436,7 +431,7 @@ class AdminClient:
         [1]
         """
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
-        return self._run_steps(operations.search_sessions(namespace), to_deadline(timeout))
+        return self._run_steps(operations.search_sessions(namespace), timeout)
 
     def allow_key(
         self,
@@ -481,8 +476,7 @@ class AdminClient:
         True []
         """
         return self._run(
-            access.allow_key(name, key, right, namespace, under, (sessions, claims, requests, bytes)),
-            to_deadline(timeout),
+            access.allow_key(name, key, right, namespace, under, (sessions, claims, requests, bytes)), timeout
         )
 
     def revoke_key(
@@ -502,11 +496,11 @@ class AdminClient:
         Raises:
             BadRequest: `namespace` or `under` is given with neither a key nor a right; nothing was revoked.
         """
-        return self._run(access.revoke_key(name, key, right, namespace, under), to_deadline(timeout))
+        return self._run(access.revoke_key(name, key, right, namespace, under), timeout)
 
     def keys(self, *, timeout: Duration | None = None) -> list[KeyRule]:
         """Return the keys stored in the cluster, with their rights. Keys in the nodes' key files have all rights."""
-        return self._run_steps(access.list_rules(), to_deadline(timeout))
+        return list(map(access.to_key_rule, self._run_steps(access.list_keys(), timeout)))
 
     def _execute(self, operation: Operation, deadline_ms: int | None = None) -> Result:
         """Validate and send an operation, and return its raw result."""
@@ -516,13 +510,16 @@ class AdminClient:
         result: Result = self._connection.request(with_deadline(start, deadline_ms))
         return result
 
-    def _run[T](self, request: PreparedRequest[T], deadline_ms: int | None) -> T:
-        return request.parse(self._execute(request.operation, deadline_ms))
+    def _run[T](self, request: PreparedRequest[T], timeout: Duration | None) -> T:
+        return request.parse(self._execute(request.operation, to_deadline(timeout)))
 
     def _lease_clock_ms(self) -> int:
         return self._connection.protocol.anchor.clock_ms
 
-    def _run_steps[T](self, steps: Steps[T], deadline_ms: int | None) -> T:
+    def _run_steps[T](self, steps: Steps[T], timeout: Duration | None = None) -> T:
+        return self._run_steps_until(steps, to_deadline(timeout))
+
+    def _run_steps_until[T](self, steps: Steps[T], deadline_ms: int | None) -> T:
         operation = next(steps)
         while True:
             try:

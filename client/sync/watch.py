@@ -7,6 +7,7 @@ from functools import cached_property, partial
 from types import TracebackType
 from typing import Self
 
+from ...core.wire.events import Event
 from ...core.wire.validation import check_operation
 from ...platforms import native
 from ..clock import now_ms
@@ -46,6 +47,11 @@ class Watch(WatchIO):
         self._next_poll_at = 0.0
         self._reset()
         register_fork_reset(self, reset=Watch._reset)
+
+    def _wake_only_for(self, is_wanted: Callable[[Event], bool]) -> Self:
+        """Send no request for the other events. They are still yielded, but only after a later poll."""
+        self._state.is_wanted = is_wanted
+        return self
 
     def _reset(self) -> None:
         """Begin without a reader or a feed. In a forked child, the watch then resumes from the same revision."""

@@ -1,6 +1,7 @@
 """Juju lease semantics: claim, extend, revoke and check by holder name, plus waits, pins and listings."""
 
 from collections.abc import Generator
+from functools import partial
 from typing import Any
 
 import pytest
@@ -396,16 +397,16 @@ def test_waits_across_namespaces_are_isolated(service: Service, juju: User) -> N
 
 
 def test_token_check_succeeds_only_for_the_holder(service: Service, juju: User) -> None:
-    token = holders.Token("default", ("redis",), "redis/0")
+    check = partial(holders.check, "default", ("redis",))
     with pytest.raises(NotHeldError):
-        juju.run(token.check())
+        juju.run(check("redis/0"))
     held = claim(juju, "redis", "redis/0", 60)
-    assert juju.run(token.check()).token == held.token
+    assert juju.run(check("redis/0")).token == held.token
     with pytest.raises(NotHeldError):
-        juju.run(holders.Token("default", ("redis",), "redis/1").check())
+        juju.run(check("redis/1"))
     service.wait(60)
     with pytest.raises(NotHeldError):
-        juju.run(token.check())
+        juju.run(check("redis/0"))
 
 
 def test_check_ignores_waiters_and_holders_of_a_path_below(juju: User, anna: User, ben: User) -> None:

@@ -7,6 +7,6 @@
 - Jobs: `singleton.py` and `workers.py`. `job_start.py` starts a singleton's run, or `lessor lock`'s, and `markers.py`
   marks that start. `job_recorder.py` stores its outcome, which `recorded_call.py` derives from the function's.
   `success.py` implements `until_success`.
-- Their helpers: `watching.py` waits for events, `observation.py` iterates over changes, and `monitor.py` runs a task
-  beside a block. `base.py` makes a pickled recipe take its sender's settings along.
+- Their helpers: `observation.py` iterates over changes, and `monitor.py` runs a task beside a block. `base.py` makes a
+  pickled recipe take its sender's settings along.
 """

@@ -14,7 +14,6 @@ from ...shared.deadline import Deadline
 from ...shared.participants import may_open_gate
 from ..lease_client import LeaseClient
 from .base import Recipe
-from .watching import wake_only_for
 
 
 class Gate(Recipe):
@@ -67,7 +66,7 @@ class Gate(Recipe):
         since = self._client.revision()
         if not self.is_shut():
             return True
-        with wake_only_for(self._client.watch(self._marker, since=since), is_wanted=may_open_gate) as watch:
+        with self._client.watch(self._marker, since=since)._wake_only_for(may_open_gate) as watch:
             while not deadline.expired:
                 event = watch.next(timeout=deadline.remaining())
                 if isinstance(event, Missed) and event.reset:  # another cluster's events may be older than this wait

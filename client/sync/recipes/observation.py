@@ -10,7 +10,6 @@ from ...resources import Name
 from ...shared.deadline import Deadline
 from ...shared.participants import may_change_holders
 from ..lease_client import LeaseClient
-from .watching import wake_only_for
 
 
 class Observation[T]:
@@ -20,7 +19,7 @@ class Observation[T]:
         self, client: LeaseClient, name: Name, *, fetch: Callable[[], T], backlog_max: int | None = None
     ) -> None:
         """`backlog_max` is the number of events that cost more to read than a call of `fetch`."""
-        self._watch = wake_only_for(client.watch(name), is_wanted=may_change_holders)
+        self._watch = client.watch(name)._wake_only_for(may_change_holders)
         self._watch._state.backlog_max = backlog_max
         self._fetch = fetch
         self._last: list[T] = []  # empty until the first value, which may be None
