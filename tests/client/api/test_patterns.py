@@ -146,7 +146,7 @@ def test_a_call_that_overlaps_configure_stays_on_one_client(monkeypatch, client,
 
         monkeypatch.setattr(pooled_class, name, reconfigure)
 
-    record("_run_steps")
+    record("_run_steps_until")
     record("_execute")
     describe = api.default_client().describe
     with client.lock("x") as lease:
