@@ -6,6 +6,7 @@ from typing import Final
 
 from ...client.errors import NotHeldError, Unavailable
 from ...client.ops.marks import serialize_mark
+from ...client.ops.serialization import location_fields
 from ...client.sync.inspector import Inspector
 from ...client.sync.lease_client import LeaseClient
 from ...core.text import format_shell_name
@@ -60,8 +61,7 @@ def clear_all(client: LeaseClient, options: argparse.Namespace) -> int:
         return exit_codes.FAILED
     cleared = _clear_in_batches(inspector, ClearMarks(namespace, path, options.below, options.reason), total)
     if options.json:
-        name = {"name": "/".join(path), "path": list(path), "namespace": namespace}
-        print_json({**name, "cleared": cleared, "reason": options.reason})
+        print_json({**location_fields(namespace, path), "cleared": cleared, "reason": options.reason})
     else:
         print(f"cleared: {pluralize(cleared, 'mark')} {scope}")
     return exit_codes.OK

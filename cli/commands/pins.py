@@ -4,6 +4,7 @@ import argparse
 from typing import Any
 
 from ...client.operations import Pinned
+from ...client.ops.serialization import location_fields
 from ...core.text import format_shell_name
 from .. import exit_codes
 from ..connection import connect_client
@@ -89,7 +90,7 @@ def run_list(options: argparse.Namespace) -> int:
 
 
 def _pin_to_json(pin: Pinned) -> dict[str, Any]:
-    return {"name": pin.name, "path": list(pin.path), "namespace": pin.namespace, "entities": list(pin.entities)}
+    return {**location_fields(pin.namespace, pin.path), "entities": list(pin.entities)}
 
 
 def _describe(options: argparse.Namespace) -> str:

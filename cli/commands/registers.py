@@ -4,7 +4,7 @@ import argparse
 import sys
 
 from ...client.errors import NotHeldError, VersionConflict
-from ...client.ops.serialization import data_fields
+from ...client.ops.serialization import data_fields, location_fields
 from ...core.text import format_shell_name
 from .. import exit_codes
 from ..connection import connect_client
@@ -131,13 +131,7 @@ def run_ls(options: argparse.Namespace) -> int:
     texts = [text.lower() for text in list_readings(options.search or "")]
     entries = [one for one in entries if any(text in one.name.lower() for text in texts)]
     objects = [
-        {
-            "name": entry.name,
-            "path": list(entry.path),
-            "namespace": entry.namespace,
-            "version": entry.version,
-            "token": entry.token,
-        }
+        {**location_fields(entry.namespace, entry.path), "version": entry.version, "token": entry.token}
         for entry in entries
     ]
     rows = [[entry.namespace, format_path(entry.path), entry.version, entry.token] for entry in entries]

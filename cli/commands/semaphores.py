@@ -5,7 +5,7 @@ from typing import Any
 
 from ...client.errors import SemaphoreInUse
 from ...client.operations import Semaphore
-from ...client.ops.serialization import data_fields
+from ...client.ops.serialization import data_fields, location_fields
 from ...core.text import format_shell_name
 from .. import exit_codes
 from ..blocks import find_blocks
@@ -133,9 +133,7 @@ def _semaphore_to_row(semaphore: Semaphore) -> list[Any]:
 
 def _semaphore_to_json(semaphore: Semaphore) -> dict[str, Any]:
     return {
-        "name": semaphore.name,
-        "path": list(semaphore.path),
-        "namespace": semaphore.namespace,
+        **location_fields(semaphore.namespace, semaphore.path),
         "limit": semaphore.limit,
         "units": semaphore.units,
         "waiting": semaphore.waiting,

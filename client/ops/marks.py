@@ -6,6 +6,7 @@ from typing import Any
 
 from ...core.wire.quota_periods import find_margin_ms
 from ...core.wire.results import MarkInfo, MarkPage
+from .serialization import location_fields
 
 
 def find_whole_mark(page: MarkPage) -> MarkInfo | None:
@@ -15,9 +16,7 @@ def find_whole_mark(page: MarkPage) -> MarkInfo | None:
 
 def serialize_mark(mark: MarkInfo, clock_ms: int) -> dict[str, Any]:
     return {
-        "name": "/".join(mark.path),
-        "path": list(mark.path),
-        "namespace": mark.namespace,
+        **location_fields(mark.namespace, mark.path),
         "holder": mark.holder,
         "token": mark.token,
         "units": mark.units or None,

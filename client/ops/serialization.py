@@ -55,6 +55,10 @@ def summarize_event(event: Event) -> dict[str, Any]:
     return {key: fields[key] for key in _SUMMARY_KEYS}
 
 
+def location_fields(namespace: str, path: tuple[str, ...]) -> dict[str, Any]:
+    return {"name": "/".join(path), "path": list(path), "namespace": namespace}
+
+
 def waiter_fields(view: LeaseView) -> dict[str, Any]:
     """Return the JSON fields that say how a claim is waiting."""
     any_of = view.any_of and dict(zip(("count", "size"), view.any_of, strict=True))

@@ -394,8 +394,11 @@ NAMESPACE_PARAM: Final = (
     INPUT_NAMESPACE,
     "The namespace to look up names in. Listings cover all namespaces by default.",
 )
-NAME_PARAM: Final = ("name", SEGMENT, "A single-segment name.")
-PATH_PARAM: Final = ("path", INPUT_PATH, "An alternative to `name`, repeated for each segment: `?path=users&path=42`.")
+TARGET_PARAMS: Final = (
+    NAMESPACE_PARAM,
+    ("name", SEGMENT, "A single-segment name."),
+    ("path", INPUT_PATH, "An alternative to `name`, repeated for each segment: `?path=users&path=42`."),
+)
 REVISION: Final[Schema] = INTEGER | {"minimum": 0, "maximum": 10**18 - 1}
 IDEMPOTENCY_KEY_PARAM: Final = (
     "Idempotency-Key",
@@ -432,9 +435,7 @@ NAME_LIMIT_PARAM: Final = (
 )
 
 SCOPE_PARAMS: Final = (
-    NAMESPACE_PARAM,
-    NAME_PARAM,
-    PATH_PARAM,
+    *TARGET_PARAMS,
     ("window", INTEGER | {"minimum": 1, "default": DEFAULT_WINDOW_S}, "The number of seconds to cover, ending now."),
     ("start_ms", REVISION, "With `end_ms`, an alternative to `window`. In milliseconds since the Unix epoch."),
     ("end_ms", REVISION, "See `start_ms`."),
@@ -573,82 +574,64 @@ def build_spec() -> Schema:
                     | {"additionalProperties": False},
                 ),
             },
-            "/api/name": {
-                "get": _operation(
-                    "describeName",
-                    "Get a name's holders, its waiters, and anything else that blocks it.",
-                    "Name",
-                    query=(NAMESPACE_PARAM, NAME_PARAM, PATH_PARAM, NAME_LIMIT_PARAM),
-                )
-            },
-            "/api/ready": {
-                "get": _operation(
-                    "checkReady",
-                    "Check that this server can take a lock: a brief read lock on `.ready`, or on the given name.",
-                    "Ready",
-                    query=(NAMESPACE_PARAM, NAME_PARAM, PATH_PARAM),
-                )
-            },
-            "/api/nodes": {"get": _operation("listNodes", "Get the status of each node.", "Nodes")},
-            "/api/overview": {
-                "get": _operation(
-                    "getOverview",
-                    "Get lease counts, the oldest leases and the longest queues.",
-                    "Overview",
-                    query=(("namespace", STRING, "Only this namespace. By default, all namespaces."),),
-                )
-            },
-            "/api/timeline": {
-                "get": _operation(
-                    "getTimeline",
-                    "Get the holds and waits in a time range, with one lane per name.",
-                    "Timeline",
-                    query=(
-                        *SCOPE_PARAMS,
-                        ("lanes", _count(limits.TIMELINE_LANES_MAX, DEFAULT_LANES), "The maximum number of lanes."),
-                    ),
-                )
-            },
-            "/api/activity": {
-                "get": _operation(
-                    "getActivity",
-                    "Get the grant rate, wait times and losses in a time range.",
-                    "Activity",
-                    query=(
-                        *SCOPE_PARAMS,
-                        ("buckets", _count(limits.ACTIVITY_BUCKETS_MAX, DEFAULT_BUCKETS), "The length of each series."),
-                    ),
-                )
-            },
-            "/api/marks": {
-                "get": _operation(
-                    "listMarks",
-                    "List the marks on and below a name, or else in one or all namespaces, oldest first.",
-                    "Marks",
-                    query=(
-                        NAMESPACE_PARAM,
-                        NAME_PARAM,
-                        PATH_PARAM,
-                        ("limit", _count(limits.WEB_LEASES_MAX, DEFAULT_MARKS), "The maximum number of marks."),
-                        ("cursor", REVISION, "The `next` value of the previous page."),
-                    ),
-                )
-            },
-            "/api/history": {
-                "get": _operation(
-                    "getHistory",
-                    "List the latest events of a name, or else of one namespace, newest first.",
-                    "History",
-                    query=(
-                        NAMESPACE_PARAM,
-                        NAME_PARAM,
-                        PATH_PARAM,
-                        ("below", FLAG, "Include events for names under this path."),
-                        ("limit", _count(limits.EVENT_PAGE_MAX, DEFAULT_EVENTS), "The maximum number of events."),
-                        ("cursor", REVISION, "The `next` value of the previous page."),
-                    ),
-                )
-            },
+            "/api/name": _get_only(
+                "describeName",
+                "Get a name's holders, its waiters, and anything else that blocks it.",
+                "Name",
+                query=(*TARGET_PARAMS, NAME_LIMIT_PARAM),
+            ),
+            "/api/ready": _get_only(
+                "checkReady",
+                "Check that this server can take a lock: a brief read lock on `.ready`, or on the given name.",
+                "Ready",
+                query=TARGET_PARAMS,
+            ),
+            "/api/nodes": _get_only("listNodes", "Get the status of each node.", "Nodes"),
+            "/api/overview": _get_only(
+                "getOverview",
+                "Get lease counts, the oldest leases and the longest queues.",
+                "Overview",
+                query=(("namespace", STRING, "Only this namespace. By default, all namespaces."),),
+            ),
+            "/api/timeline": _get_only(
+                "getTimeline",
+                "Get the holds and waits in a time range, with one lane per name.",
+                "Timeline",
+                query=(
+                    *SCOPE_PARAMS,
+                    ("lanes", _count(limits.TIMELINE_LANES_MAX, DEFAULT_LANES), "The maximum number of lanes."),
+                ),
+            ),
+            "/api/activity": _get_only(
+                "getActivity",
+                "Get the grant rate, wait times and losses in a time range.",
+                "Activity",
+                query=(
+                    *SCOPE_PARAMS,
+                    ("buckets", _count(limits.ACTIVITY_BUCKETS_MAX, DEFAULT_BUCKETS), "The length of each series."),
+                ),
+            ),
+            "/api/marks": _get_only(
+                "listMarks",
+                "List the marks on and below a name, or else in one or all namespaces, oldest first.",
+                "Marks",
+                query=(
+                    *TARGET_PARAMS,
+                    ("limit", _count(limits.WEB_LEASES_MAX, DEFAULT_MARKS), "The maximum number of marks."),
+                    ("cursor", REVISION, "The `next` value of the previous page."),
+                ),
+            ),
+            "/api/history": _get_only(
+                "getHistory",
+                "List the latest events of a name, or else of one namespace, newest first.",
+                "History",
+                query=(
+                    *TARGET_PARAMS,
+                    ("below", FLAG, "Include events for names under this path."),
+                    ("limit", _count(limits.EVENT_PAGE_MAX, DEFAULT_EVENTS), "The maximum number of events."),
+                    ("cursor", REVISION, "The `next` value of the previous page."),
+                ),
+            ),
             "/api/claims/{claim}/blockers": {
                 "parameters": [_path_param("claim", "The `claim` number of a waiting lease.")],
                 "get": _operation(
@@ -657,56 +640,44 @@ def build_spec() -> Schema:
                     "Blockers",
                 ),
             },
-            "/api/sessions": {
-                "get": _operation(
-                    "listSessions",
-                    "List sessions.",
-                    "Sessions",
-                    query=_listing_params("sessions", "holder, host or description"),
-                )
-            },
+            "/api/sessions": _get_only(
+                "listSessions",
+                "List sessions.",
+                "Sessions",
+                query=_listing_params("sessions", "holder, host or description"),
+            ),
             "/api/sessions/{session}": {
                 "parameters": [_path_param("session", "The session's number.")],
                 "get": _operation("getSession", "Get a session.", "Session"),
             },
-            "/api/semaphores": {
-                "get": _operation(
-                    "listSemaphores", "List semaphores.", "Semaphores", query=_listing_params("semaphores", "name")
-                )
-            },
-            "/api/namespaces": {
-                "get": _operation(
-                    "listNamespaces", "List namespaces.", "Namespaces", query=_listing_params("namespaces", "name")
-                )
-            },
-            "/api/work": {
-                "get": _operation(
-                    "listWork",
-                    "List the spreads, jobs and throttling rate limits, like `lessor ls --work --all`.",
-                    "Reading",
-                    query=(NAMESPACE_PARAM, NAME_PARAM, PATH_PARAM),
-                )
-            },
-            "/api/doctor": {"get": _operation("diagnose", "Diagnose the cluster, like `lessor doctor`.", "Diagnosis")},
-            "/api/events": {
-                "get": _operation(
-                    "streamEvents",
-                    "Stream server-sent events.",
-                    "Event",
-                    query=(
-                        NAMESPACE_PARAM,
-                        NAME_PARAM,
-                        PATH_PARAM,
-                        ("below", FLAG, "Include events for names under this path."),
-                        ("since", REVISION, "Start after this revision."),
-                    ),
-                    headers=(
-                        ("Last-Event-ID", REVISION, "The last `id` received, to resume a stream. Overrides `since`."),
-                    ),
-                    media_type="text/event-stream",
-                )
-            },
-            "/api/openapi.json": {"get": _operation("getSpecification", "Get this specification.", "")},
+            "/api/semaphores": _get_only(
+                "listSemaphores", "List semaphores.", "Semaphores", query=_listing_params("semaphores", "name")
+            ),
+            "/api/namespaces": _get_only(
+                "listNamespaces", "List namespaces.", "Namespaces", query=_listing_params("namespaces", "name")
+            ),
+            "/api/work": _get_only(
+                "listWork",
+                "List the spreads, jobs and throttling rate limits, like `lessor ls --work --all`.",
+                "Reading",
+                query=TARGET_PARAMS,
+            ),
+            "/api/doctor": _get_only("diagnose", "Diagnose the cluster, like `lessor doctor`.", "Diagnosis"),
+            "/api/events": _get_only(
+                "streamEvents",
+                "Stream server-sent events.",
+                "Event",
+                query=(
+                    *TARGET_PARAMS,
+                    ("below", FLAG, "Include events for names under this path."),
+                    ("since", REVISION, "Start after this revision."),
+                ),
+                headers=(
+                    ("Last-Event-ID", REVISION, "The last `id` received, to resume a stream. Overrides `since`."),
+                ),
+                media_type="text/event-stream",
+            ),
+            "/api/openapi.json": _get_only("getSpecification", "Get this specification.", ""),
         },
         "components": {
             "schemas": {name: describe_fields(name, schema) for name, schema in SCHEMAS.items()},
@@ -714,6 +685,10 @@ def build_spec() -> Schema:
         },
         "security": [{}, {"access": []}],  # required only if an access token is configured
     }
+
+
+def _get_only(operation_id: str, summary: str, schema_name: str, **details: Any) -> Schema:
+    return {"get": _operation(operation_id, summary, schema_name, **details)}
 
 
 def _operation(

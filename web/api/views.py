@@ -6,7 +6,7 @@ from typing import Any, Final
 from ...client.aio.client import Lease
 from ...client.aio.inspector import Inspector
 from ...client.operations import to_namespace, to_session
-from ...client.ops.serialization import data_fields, summarize_event, waiter_fields
+from ...client.ops.serialization import data_fields, location_fields, summarize_event, waiter_fields
 from ...client.ops.status import ClusterStatus, NodeStatus, describe_role
 from ...client.overview import Overview
 from ...client.sansio.watch import Missed
@@ -52,9 +52,7 @@ def serialize_grant(lease: Lease, ttl: float) -> dict[str, Any]:
 def _lease_fields(lease: LeaseView | Lease, claim: int, session: int, **state: object) -> dict[str, Any]:
     return {
         "token": lease.token or None,
-        "name": lease.name,
-        "path": list(lease.path),
-        "namespace": lease.namespace,
+        **location_fields(lease.namespace, lease.path),
         "holder": lease.holder,
         **state,
         "resources": [_serialize_resource(resource) for resource in lease.resources if not is_marker(resource.path)],
@@ -76,9 +74,7 @@ def mode_fields(mode: int, count: int) -> dict[str, Any]:
 def serialize_name(namespace: str, path: tuple[str, ...], description: Description) -> dict[str, Any]:
     semaphore = {"limit": description.limit, "units": description.units, "created": description.created}
     return {
-        "name": "/".join(path),
-        "path": list(path),
-        "namespace": namespace,
+        **location_fields(namespace, path),
         "leases": [serialize_lease(lease) for lease in description.leases],
         "closed_for": description.closed_for,
         "lapsed": description.lapse and _serialize_lapse(description.lapse),
