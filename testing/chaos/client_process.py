@@ -3,14 +3,12 @@
 A line on stdin says that all faults have been healed.
 """
 
-import json
 import sys
 import threading
 from collections.abc import Callable
 from typing import Final
 
 from ...client.sync.client import connect
-from ...platforms.prctl import exit_with_parent
 from .config import ProcessConfig
 from .history import ProcessExit, Recorder, now, run_main
 from .replica import use_spread
@@ -19,10 +17,8 @@ from .workload import TASKS, TIMEOUT_S, Worker
 DRAIN_TIMEOUT_S: Final = 3 * TIMEOUT_S
 
 
-def main(arguments: list[str]) -> int:
+def main(config: ProcessConfig) -> None:
     """Run each task in its own thread."""
-    config = ProcessConfig(**json.loads(arguments[0]))
-    exit_with_parent(config.parent_pid)
     recorder = Recorder(config.history_path)
     with connect(config.endpoints, config.namespace, holder=config.name, session_dir=config.session_dir) as client:
         worker = Worker(config, client, recorder)
@@ -43,7 +39,6 @@ def main(arguments: list[str]) -> int:
         stuck = [thread.name for thread in threads if thread.is_alive()]
         failures += [f"{name}: no response within {DRAIN_TIMEOUT_S:g} s" for name in stuck]
         recorder.add(ProcessExit(config.name, "; ".join(failures)))
-    return 0
 
 
 def _run_task(task: Callable[[Worker], None], worker: Worker, failures: list[str]) -> None:

@@ -106,11 +106,9 @@ class ClientProcesses:
     def _stop(self, processes: Processes, final_input: str, timeout: float) -> None:
         for process in processes.values():
             assert process.stdin is not None
-            try:
+            with suppress(BrokenPipeError):  # already exited; its exit code is checked below
                 process.stdin.write(final_input.encode())
                 process.stdin.close()
-            except BrokenPipeError:
-                pass  # already exited; its exit code is checked below
         for name, process in processes.items():
             try:
                 code = process.wait(timeout)

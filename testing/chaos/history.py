@@ -12,9 +12,11 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 from ...platforms.clock import continuous_ns
+from ...platforms.prctl import exit_with_parent
+from .config import ProcessConfig
 
 OK: Final = "ok"
 REFUSED: Final = "refused"
@@ -38,7 +40,12 @@ class ClaimedResource:
 
 
 @dataclass(frozen=True, slots=True)
-class Acquire:
+class Record:
+    """One line of a history. Each subclass needs an entry in `RECORD_KINDS`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Acquire(Record):
     """An acquire request for the resources in `wanted`. `token` is 0 if the lease was not granted."""
 
     client: str
@@ -52,7 +59,7 @@ class Acquire:
 
 
 @dataclass(frozen=True, slots=True)
-class Renew:
+class Renew(Record):
     """A request to renew a lease for `ttl` seconds."""
 
     client: str
@@ -64,7 +71,7 @@ class Renew:
 
 
 @dataclass(frozen=True, slots=True)
-class Release:
+class Release(Record):
     """A release request. `held` records whether the service still considered the lease held."""
 
     client: str
@@ -76,7 +83,7 @@ class Release:
 
 
 @dataclass(frozen=True, slots=True)
-class HeldInterval:
+class HeldInterval(Record):
     """An interval in which a client considered a lease held.
 
     A lost lease is never regained, so a lease that was held at both ends was held throughout.
@@ -89,7 +96,7 @@ class HeldInterval:
 
 
 @dataclass(frozen=True, slots=True)
-class LeaseLoss:
+class LeaseLoss(Record):
     """The loss of a lease. `noticed` is an upper bound on the time at which the client library reported it."""
 
     client: str
@@ -99,7 +106,7 @@ class LeaseLoss:
 
 
 @dataclass(frozen=True, slots=True)
-class StoreWrite:
+class StoreWrite(Record):
     """An attempt to write a unique `value` to the fenced store."""
 
     client: str
@@ -112,7 +119,7 @@ class StoreWrite:
 
 
 @dataclass(frozen=True, slots=True)
-class StoreRow:
+class StoreRow(Record):
     """A write that the fenced store accepted. `place` is its position in commit order."""
 
     place: int
@@ -122,7 +129,7 @@ class StoreRow:
 
 
 @dataclass(frozen=True, slots=True)
-class RegisterWrite:
+class RegisterWrite(Record):
     """An attempt to write unique `data` to a fenced register. `version` comes from the response."""
 
     client: str
@@ -136,7 +143,7 @@ class RegisterWrite:
 
 
 @dataclass(frozen=True, slots=True)
-class RegisterRead:
+class RegisterRead(Record):
     """A successful read of a fenced register. Version 0 means that the register was empty."""
 
     client: str
@@ -148,7 +155,7 @@ class RegisterRead:
 
 
 @dataclass(frozen=True, slots=True)
-class OnceCall:
+class OnceCall(Record):
     """A call of a function under `once`. `ran_at` is when its work started, or 0 if it did not run."""
 
     client: str
@@ -163,7 +170,7 @@ class OnceCall:
 
 
 @dataclass(frozen=True, slots=True)
-class Permit:
+class Permit(Record):
     """A request for `cost` units of a rate limit, which allows `limit` units in `per` seconds."""
 
     client: str
@@ -177,7 +184,7 @@ class Permit:
 
 
 @dataclass(frozen=True, slots=True)
-class HandlerBegan:
+class HandlerBegan(Record):
     """The start of a shard's handler."""
 
     client: str
@@ -187,7 +194,7 @@ class HandlerBegan:
 
 
 @dataclass(frozen=True, slots=True)
-class HandlerEnded:
+class HandlerEnded(Record):
     """A whole run of a shard's handler. Its latest pause lasted from `paused` to `resumed`, which are 0 without one.
 
     `was_released` records whether the client had already released the shard's lease.
@@ -204,7 +211,7 @@ class HandlerEnded:
 
 
 @dataclass(frozen=True, slots=True)
-class ShardCensus:
+class ShardCensus(Record):
     """The end of the wait for all shards to run after the faults. `idle` lists those that still had no handler."""
 
     at: float
@@ -212,7 +219,7 @@ class ShardCensus:
 
 
 @dataclass(frozen=True, slots=True)
-class FeedEvent:
+class FeedEvent(Record):
     """A feed event, as received by one observer."""
 
     observer: str
@@ -225,7 +232,7 @@ class FeedEvent:
 
 
 @dataclass(frozen=True, slots=True)
-class ReportedDeath:
+class ReportedDeath(Record):
     """A lease that ended with the cause `holder_died`, according to an observer."""
 
     holder: str
@@ -233,7 +240,7 @@ class ReportedDeath:
 
 
 @dataclass(frozen=True, slots=True)
-class FeedGap:
+class FeedGap(Record):
     """A range of revisions, from `first` to `last`, that an observer missed."""
 
     observer: str
@@ -242,14 +249,14 @@ class FeedGap:
 
 
 @dataclass(frozen=True, slots=True)
-class FeedEnd:
+class FeedEnd(Record):
     """The revision that every observer had to reach before it stopped."""
 
     revision: int
 
 
 @dataclass(frozen=True, slots=True)
-class Fault:
+class Fault(Record):
     """An injected fault. `what` is its name, and `node` identifies the affected nodes or client."""
 
     what: str
@@ -259,14 +266,14 @@ class Fault:
 
 
 @dataclass(frozen=True, slots=True)
-class FaultsHealed:
+class FaultsHealed(Record):
     """The time at which all faults had been healed and the service was granting leases again."""
 
     at: float
 
 
 @dataclass(frozen=True, slots=True)
-class ProcessExit:
+class ProcessExit(Record):
     """The exit of a process. `missing` describes any failures, such as requests that never completed."""
 
     process: str
@@ -274,37 +281,13 @@ class ProcessExit:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeState:
+class NodeState(Record):
     """A digest of a node's final state."""
 
     node: str
     digest: str
 
 
-Record = (
-    Acquire
-    | Renew
-    | Release
-    | HeldInterval
-    | LeaseLoss
-    | StoreWrite
-    | StoreRow
-    | RegisterWrite
-    | RegisterRead
-    | OnceCall
-    | Permit
-    | HandlerBegan
-    | HandlerEnded
-    | ShardCensus
-    | FeedEvent
-    | ReportedDeath
-    | FeedGap
-    | FeedEnd
-    | Fault
-    | FaultsHealed
-    | ProcessExit
-    | NodeState
-)
 RECORD_KINDS: Final[dict[type[Record], str]] = {
     Acquire: "Acquire",
     Renew: "Renew",
@@ -362,15 +345,16 @@ def filename_in_errors(path: Path) -> Iterator[None]:
         raise
 
 
-def run_main(main: Callable[[list[str]], int]) -> NoReturn:
-    """Run a child process's main function and exit. The exit code is EX_IOERR if its history could not be written."""
+def run_main(main: Callable[[ProcessConfig], None]) -> None:
+    """Run a child process, which exits with its parent. The exit code is EX_IOERR if it could not write its history."""
+    config = ProcessConfig(**json.loads(sys.argv[1]))
+    exit_with_parent(config.parent_pid)
     try:
-        code = main(sys.argv[1:])
+        main(config)
     except OSError as error:
         if error.filename is None:
             raise
-        code = os.EX_IOERR
-    sys.exit(code)
+        sys.exit(os.EX_IOERR)
 
 
 def now() -> float:

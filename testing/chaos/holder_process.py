@@ -1,19 +1,15 @@
 """A process of a chaos run that has a session directory, and holds one of the clients' locks until it is killed."""
 
-import json
 import sys
 from functools import partial
 
 from ...client.sync.client import connect
-from ...platforms.prctl import exit_with_parent
 from .config import HOLDER_SESSION_S, HOLDER_TTL_S, ProcessConfig
 from .history import ClaimedResource, Recorder, run_main
 from .recording import record_acquire
 
 
-def main(arguments: list[str]) -> int:
-    config = ProcessConfig(**json.loads(arguments[0]))
-    exit_with_parent(config.parent_pid)
+def main(config: ProcessConfig) -> None:
     recorder = Recorder(config.history_path)
     with connect(
         config.endpoints,
@@ -26,7 +22,6 @@ def main(arguments: list[str]) -> int:
         # Keep the lease referenced until the end.
         _grant = record_acquire(recorder, config.name, (ClaimedResource(config.holder_path),), HOLDER_TTL_S, acquire)
         sys.stdin.read()
-    return 0
 
 
 if __name__ == "__main__":

@@ -1,6 +1,5 @@
 """An observer process of a chaos run. Records the event feed up to a final revision, which it reads from stdin."""
 
-import json
 import sys
 import threading
 from typing import Final
@@ -8,7 +7,6 @@ from typing import Final
 from ...client.sansio.watch import Missed
 from ...client.sync.client import connect
 from ...core.wire import causes
-from ...platforms.prctl import exit_with_parent
 from .config import ProcessConfig
 from .history import FeedEvent, FeedGap, ProcessExit, Recorder, ReportedDeath, now, run_main
 
@@ -16,10 +14,8 @@ POLL_INTERVAL_S: Final = 0.5
 CATCH_UP_TIMEOUT_S: Final = 60.0
 
 
-def main(arguments: list[str]) -> int:
+def main(config: ProcessConfig) -> None:
     """Watch every path under the run's prefix."""
-    config = ProcessConfig(**json.loads(arguments[0]))
-    exit_with_parent(config.parent_pid)
     recorder = Recorder(config.history_path)
     final_revision: list[int] = []  # empty until the final revision arrives
     threading.Thread(target=lambda: final_revision.append(int(sys.stdin.readline() or 0)), daemon=True).start()
@@ -50,7 +46,6 @@ def main(arguments: list[str]) -> int:
             else ""
         )
         recorder.add(ProcessExit(config.name, failure))
-    return 0
 
 
 if __name__ == "__main__":

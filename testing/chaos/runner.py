@@ -199,11 +199,9 @@ def _erase_registers(client: Client, config: ProcessConfig) -> None:
     """Erase the run's registers, which would otherwise remain in the cluster forever."""
     paths = [config.path("register", str(number)) for number in range(REGISTER_COUNT)]
     for path in (*paths, Paths(config.spread_path).plan):
-        try:
-            with client.lock(path, ttl=TTL_S, timeout=REQUEST_TIMEOUT_S) as lease:
-                client.erase_register(path, lease.token)
-        except LessorError:
-            pass  # the checkers, or the error that aborted the run, will report the cause
+        # The checkers, or the error that aborted the run, will report the cause of a failure.
+        with suppress(LessorError), client.lock(path, ttl=TTL_S, timeout=REQUEST_TIMEOUT_S) as lease:
+            client.erase_register(path, lease.token)
 
 
 def _clear_marks(client: Client, config: ProcessConfig) -> None:

@@ -1,12 +1,10 @@
 """A process of a chaos run that is killed while it waits for the clients' locks. It may hold some of them, too."""
 
 import asyncio
-import json
 import os
 import signal
 
 from ...client.aio.client import connect
-from ...platforms.prctl import exit_with_parent
 from .config import TTL_S, ProcessConfig
 from .history import run_main
 
@@ -23,12 +21,5 @@ async def _queue_and_die(config: ProcessConfig) -> None:
         os.kill(os.getpid(), signal.SIGKILL)
 
 
-def main(arguments: list[str]) -> int:
-    config = ProcessConfig(**json.loads(arguments[0]))
-    exit_with_parent(config.parent_pid)
-    asyncio.run(_queue_and_die(config))
-    return 0
-
-
 if __name__ == "__main__":
-    run_main(main)
+    run_main(lambda config: asyncio.run(_queue_and_die(config)))

@@ -2,7 +2,6 @@
 
 from contextlib import closing
 from pathlib import Path
-from typing import get_args
 
 from lessor.testing.chaos.history import (
     OK,
@@ -105,4 +104,4 @@ def test_records_are_written_in_the_released_format(tmp_path: Path) -> None:
 
 
 def test_every_record_type_is_covered() -> None:
-    assert {type(record) for record in RECORDS} == set(get_args(Record))
+    assert {type(record).__name__ for record in RECORDS} == {each.__name__ for each in Record.__subclasses__()}
