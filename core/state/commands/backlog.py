@@ -12,7 +12,7 @@ Skipping a stale entry of an index must cost no budget, because a restored node 
 """
 
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 
 from ... import limits
 from ...wire import causes, versions
@@ -29,25 +29,17 @@ from ..waiters.scheduler import Scheduler
 from .endings import Endings
 
 
+@dataclass(eq=False, repr=False)
 class Backlog:
     """Starts sweeps, and resumes sweeps and runs of grants."""
 
-    def __init__(
-        self,
-        context: Context,
-        claims: Claims,
-        scheduler: Scheduler,
-        endings: Endings,
-        sessions: Sessions,
-        namespaces: Namespaces,
-    ) -> None:
-        self._context = context
-        self._claims = claims
-        self._scheduler = scheduler
-        self._endings = endings
-        self._sessions = sessions
-        self._namespaces = namespaces
-        self._remaining: dict[Target, list[int]] = {}  # caches `_list_claims` for each unfinished sweep
+    _context: Context
+    _claims: Claims
+    _scheduler: Scheduler
+    _endings: Endings
+    _sessions: Sessions
+    _namespaces: Namespaces
+    _remaining: dict[Target, list[int]] = field(default_factory=dict)  # caches `_list_claims` for each unfinished sweep
 
     def end_session(self, session: Session, cause: str) -> int:
         """End a session, and return the number of grants that end with it. For `cause`, see `Sweep`."""

@@ -1,5 +1,6 @@
 """Ends what a client held, once another has proved its death (docs/internals/decisions/0022-session-directory.md)."""
 
+from dataclasses import dataclass
 from itertools import chain
 
 from ...wire import causes
@@ -15,16 +16,14 @@ from .backlog import Backlog
 from .endings import Endings
 
 
+@dataclass(eq=False, repr=False)
 class Deaths:
-    def __init__(
-        self, context: Context, claims: Claims, sessions: Sessions, pins: Pins, endings: Endings, backlog: Backlog
-    ) -> None:
-        self._context = context
-        self._claims = claims
-        self._sessions = sessions
-        self._pins = pins
-        self._endings = endings
-        self._backlog = backlog
+    _context: Context
+    _claims: Claims
+    _sessions: Sessions
+    _pins: Pins
+    _endings: Endings
+    _backlog: Backlog
 
     def report(self, operation: ReportDeaths) -> DeathsReported:
         verifiers, owner = list(map(derive_verifier, operation.secrets)), self._context.owner

@@ -4,6 +4,8 @@ A mark is set before its result is considered, so that nothing about a result ca
 `ReadResult` returns a result. It is a query, so no session caches its response.
 """
 
+from dataclasses import dataclass
+
 from ...wire.commands import Complete, CompleteLate
 from ...wire.results import Completed, Failed
 from ..context import Context
@@ -14,12 +16,12 @@ from ..tables.tombstones import Tombstones
 from ..waiters.elapsed_marks import ElapsedMarks
 
 
+@dataclass(eq=False, repr=False)
 class MarkResults:
-    def __init__(self, context: Context, marks: Marks, tombstones: Tombstones, elapsed_marks: ElapsedMarks) -> None:
-        self._context = context
-        self._marks = marks
-        self._tombstones = tombstones
-        self._elapsed_marks = elapsed_marks
+    _context: Context
+    _marks: Marks
+    _tombstones: Tombstones
+    _elapsed_marks: ElapsedMarks
 
     def store(self, namespace: str, path: tuple[str, ...], operation: Complete | CompleteLate) -> Completed:
         """Fill in the mark that this operation has just set. The fingerprint fits in the space that its claim had."""

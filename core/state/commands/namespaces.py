@@ -1,5 +1,7 @@
 """Drops a namespace, which affects every table. Creating or altering one is a method of its own table."""
 
+from dataclasses import dataclass
+
 from ...wire import causes, versions
 from ...wire.commands import DropNamespace
 from ...wire.results import NAMESPACE_IN_USE, NO_SUCH_NAMESPACE, Done, Result
@@ -13,26 +15,16 @@ from .backlog import Backlog
 from .semaphores import Semaphores
 
 
+@dataclass(eq=False, repr=False)
 class NamespaceCommands:
-    def __init__(
-        self,
-        context: Context,
-        namespaces: Namespaces,
-        sessions: Sessions,
-        marks: Marks,
-        pins: Pins,
-        registers: Registers,
-        semaphores: Semaphores,
-        backlog: Backlog,
-    ) -> None:
-        self._context = context
-        self._namespaces = namespaces
-        self._sessions = sessions
-        self._marks = marks
-        self._pins = pins
-        self._registers = registers
-        self._semaphores = semaphores
-        self._backlog = backlog
+    _context: Context
+    _namespaces: Namespaces
+    _sessions: Sessions
+    _marks: Marks
+    _pins: Pins
+    _registers: Registers
+    _semaphores: Semaphores
+    _backlog: Backlog
 
     def drop(self, operation: DropNamespace, session: Session) -> Result:
         """Remove a namespace and, with `force`, its contents. Sessions survive and see an empty namespace."""

@@ -1,6 +1,6 @@
 """The commands that ask for any of several names. Once a claim is queued, `waiters.pools` takes over."""
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from ...wire.commands import Claim, ClaimAny
 from ...wire.results import ClaimStatus, Denied, Picked, Result
@@ -16,22 +16,14 @@ from .claim_checks import ClaimChecks
 from .claims import ClaimCommands
 
 
+@dataclass(eq=False, repr=False)
 class PoolClaims:
-    def __init__(
-        self,
-        context: Context,
-        claims: Claims,
-        checks: ClaimChecks,
-        commands: ClaimCommands,
-        scheduler: Scheduler,
-        namespaces: Namespaces,
-    ) -> None:
-        self._context = context
-        self._claims = claims
-        self._checks = checks
-        self._commands = commands
-        self._scheduler = scheduler
-        self._namespaces = namespaces
+    _context: Context
+    _claims: Claims
+    _checks: ClaimChecks
+    _commands: ClaimCommands
+    _scheduler: Scheduler
+    _namespaces: Namespaces
 
     def claim(self, operation: ClaimAny, session: Session, *, strict: bool) -> Result:
         """Grant, queue or refuse a new claim."""

@@ -1,5 +1,6 @@
 """Ends a lease or a mark by its token. A holder that has finished its work leaves a mark, perhaps with a result."""
 
+from dataclasses import dataclass
 from typing import Final
 
 from ...wire import causes
@@ -17,22 +18,14 @@ from .marks import MarkCommands
 _RELEASED: Final = Released()
 
 
+@dataclass(eq=False, repr=False)
 class Releases:
-    def __init__(
-        self,
-        context: Context,
-        claims: Claims,
-        scheduler: Scheduler,
-        endings: Endings,
-        mark_commands: MarkCommands,
-        results: MarkResults,
-    ) -> None:
-        self._context = context
-        self._claims = claims
-        self._scheduler = scheduler
-        self._endings = endings
-        self._mark_commands = mark_commands
-        self._results = results
+    _context: Context
+    _claims: Claims
+    _scheduler: Scheduler
+    _endings: Endings
+    _mark_commands: MarkCommands
+    _results: MarkResults
 
     def release(self, operation: Release, session: Session) -> Result:
         # Tokens are never reused, so a delayed release cannot end a later grant on the same path (P6).

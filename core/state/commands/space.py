@@ -7,6 +7,8 @@ A claim is a request for a lease. A register is a small value stored at a path. 
 expiring, and its `entity` is its owner.
 """
 
+from dataclasses import dataclass
+
 from ... import limits
 from ...errors import InvariantBroken
 from ...wire import versions
@@ -44,28 +46,17 @@ from .keyed_claims import KeyedClaims
 from .semaphores import Semaphores
 
 
+@dataclass(eq=False, repr=False)
 class SpaceChecker:
-    def __init__(
-        self,
-        context: Context,
-        claims: Claims,
-        permits: PermitWaiters,
-        pins: Pins,
-        registers: Registers,
-        semaphores: Semaphores,
-        access: AccessControl,
-        tombstones: Tombstones,
-        keyed: KeyedClaims,
-    ) -> None:
-        self._context = context
-        self._claims = claims
-        self._permits = permits
-        self._pins = pins
-        self._registers = registers
-        self._semaphores = semaphores
-        self._access = access
-        self._tombstones = tombstones
-        self._keyed = keyed
+    _context: Context
+    _claims: Claims
+    _permits: PermitWaiters
+    _pins: Pins
+    _registers: Registers
+    _semaphores: Semaphores
+    _access: AccessControl
+    _tombstones: Tombstones
+    _keyed: KeyedClaims
 
     def check_when_full(self, operation: object) -> Failed | None:
         """Return a refusal if the operation would grow a state that is already full.

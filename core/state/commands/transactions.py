@@ -5,6 +5,7 @@ expiring, even past their deadline.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any
 
 from ...errors import InvariantBroken
@@ -34,17 +35,15 @@ from .claim_checks import ClaimChecks
 from .semaphores import Semaphores
 
 
+@dataclass(eq=False, repr=False)
 class Transactions:
     """Runs transactions in two phases. There is no rollback, so everything is validated before the first step runs."""
 
-    def __init__(
-        self, claims: Claims, checks: ClaimChecks, pins: Pins, registers: Registers, semaphores: Semaphores
-    ) -> None:
-        self._claims = claims
-        self._checks = checks
-        self._pins = pins
-        self._registers = registers
-        self._semaphores = semaphores
+    _claims: Claims
+    _checks: ClaimChecks
+    _pins: Pins
+    _registers: Registers
+    _semaphores: Semaphores
 
     def validate(self, operation: Transact) -> Declined | None:
         """Return a refusal for the first precondition or step that would fail, if any."""
