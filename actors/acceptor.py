@@ -26,8 +26,8 @@ PROBE_INTERVAL_MS = 5_000
 """How often to check that the disk is healthy and the peers are reachable."""
 
 SLOW_COMMIT_US = 10_000
-"""If a commit takes this long, the next one runs on a separate thread, so that peers with faster disks can form a
-quorum in the meantime."""
+"""If a commit takes this long, the next one runs on a separate thread, so that the other roles keep running.
+That does not hide a slow disk: the learner applies a slot only once this node has its own vote for it."""
 
 LATENCY_WINDOW = 16
 """The reported commit latency is the median of this many recent commits, which filters out one-off spikes."""
