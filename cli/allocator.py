@@ -48,6 +48,5 @@ class HeapTrimmer:
 
 
 def _load_glibc() -> Any:
-    """Return the C library if it is glibc, or else None."""
     libc = ctypes.CDLL(None) if sys.platform == "linux" else None
     return libc if hasattr(libc, "gnu_get_libc_version") else None

@@ -337,7 +337,6 @@ def _get_leases(session: object) -> TransactionLeases[Any]:
 
 
 def _sessions_of(session: Session | Connection) -> list[Session]:
-    """Return the session itself, or the sessions that are using a connection."""
     return [session] if isinstance(session, Session) else find_sessions(session.connection)
 
 

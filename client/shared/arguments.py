@@ -15,7 +15,6 @@ def check_name_and_ttl(name: Name, ttl: Duration | None) -> None:
 
 
 def subpath(name: Name, *parts: str) -> tuple[str, ...]:
-    """Return the path of `name` with `parts` appended."""
     return (*to_path(name), *parts)
 
 

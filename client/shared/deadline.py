@@ -35,6 +35,5 @@ class Deadline:
         return (longest, False) if remaining is not None and remaining > longest else (remaining, True)
 
     def remaining_at_most(self, seconds: float) -> float:
-        """Return the remaining seconds, capped at `seconds`."""
         remaining = self.remaining()
         return seconds if remaining is None else min(seconds, remaining)

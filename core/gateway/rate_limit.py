@@ -48,7 +48,6 @@ class RateLimiter:
         return not client.requests_max or _get_balance(self._scan_buckets, client, now_ms) >= 0
 
     def charge_scan(self, client: ClientConnection, work: int, now_ms: int) -> None:
-        """Charge for the work of a finished scan."""
         if client.requests_max:
             cost = work * _REQUEST_COST // limits.QUERY_WORK_PER_REQUEST
             _set_balance(self._scan_buckets, client, _get_balance(self._scan_buckets, client, now_ms) - cost, now_ms)

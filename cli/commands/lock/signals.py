@@ -16,7 +16,6 @@ from ....transport.descriptors import BorrowedSocket
 
 
 def _find_signals(*names: str) -> tuple[signal.Signals, ...]:
-    """Return those of the signals that this platform has."""
     return tuple(getattr(signal, name) for name in names if hasattr(signal, name))
 
 
