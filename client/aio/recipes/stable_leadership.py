@@ -3,14 +3,20 @@
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
-from typing import Self
+from typing import Protocol, Self
 
 from ...errors import LessorError, ServiceBusy, Unavailable
 from ...shared.participants import is_same_leader, leader_changed_error, leader_unknown_error
 from ...shared.recipes import Leader, LeadershipChanged
 from .monitor import Event, Monitor, make_event
 from .observation import Observation
-lazy from .election import Election
+
+
+class Observable(Protocol):
+    """The part of `Election` that `StableLeadership` depends on."""
+
+    def observe(self) -> Observation[Leader | None]:
+        """Return an iterator over the leaders."""
 
 
 class StableLeadership:
@@ -31,7 +37,7 @@ class StableLeadership:
     True False
     """
 
-    def __init__(self, election: Election) -> None:
+    def __init__(self, election: Observable) -> None:
         self._election = election
         self._observation: Observation[Leader | None] | None = None
         self._change: LeadershipChanged | None = None
