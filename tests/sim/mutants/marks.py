@@ -110,7 +110,7 @@ def _restart_shortens_marks(restore_claims: Around, self: StateMachine, *args: A
 
 @_mutant("a restore drops the marks", LastingMarks, WORLDS, changes=BUSY | {"replaced": RESTORED})
 def _restore_drops_marks() -> Iterator[None]:
-    without_marks = mock.Mock(from_records=lambda *rows: StateMachine.from_records(*rows[:-2]))
+    without_marks = mock.Mock(from_records=lambda *rows: StateMachine.from_records(*rows[:-3]))
     with mock.patch.object(restore, "StateMachine", without_marks):
         yield
 
