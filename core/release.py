@@ -1,3 +1,3 @@
 """This release's version, which `pyproject.toml` repeats. Reading the package's metadata would slow every start."""
 
-__version__ = "0.15.0"
+__version__ = "0.16.0"

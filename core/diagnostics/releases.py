@@ -20,6 +20,7 @@ STATE_VERSIONS: Final = {
     "0.13": 11,
     "0.14": 11,
     "0.15": 12,
+    "0.16": 13,
 }
 """The newest state version that each release supports. A node's status has only the one that is in effect."""
 

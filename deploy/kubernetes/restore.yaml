@@ -15,7 +15,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: restore
-      image: registry.example.com/lessor:0.15.0
+      image: registry.example.com/lessor:0.16.0
       securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
       command: [sleep, "3600"]
       workingDir: /data

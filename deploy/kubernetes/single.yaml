@@ -41,7 +41,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: lessor
-          image: registry.example.com/lessor:0.15.0
+          image: registry.example.com/lessor:0.16.0
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           command: # `kubectl scale` or an autoscaler can add pods, but they refuse to start
             - sh
