@@ -8,6 +8,7 @@ its own thread has written since the grant, and has neither committed nor rolled
 counts as a block, even on an `ExitStack`.
 """
 
+import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -16,6 +17,7 @@ from ...client.frameworks import UncommittedWrite, ticks
 from ...client.shared.lease import BaseLease, was_released
 from ...core.text import format_name
 from ...core.wire.resources import WRITE
+from ...platforms.modules import get_loaded
 from .internals import in_atomic_block, list_connections
 from .writes import find_writes, get_written, watch_writes
 
@@ -41,6 +43,8 @@ class _Blocks:
 
     def __call__(self) -> None:
         if leases := self.mark_refused():
+            if task_finished := get_loaded("django.tasks.signals", "task_finished"):
+                task_finished.connect(_raise_from_task)
             raise _make_error(
                 f"this write to the database {self._alias!r} would commit after the release of the lock "
                 f"{format_name(leases[-1].path)}, because the transaction began first"
@@ -75,6 +79,13 @@ def mark_refused(connection: Any) -> None:
     """Tell the jobs that were called in this connection's transaction that it has kept their work from running."""
     if (blocks := _find_blocks(connection)) is not None:
         blocks.mark_refused()
+
+
+def _raise_from_task(**_: object) -> None:
+    """Django only logs the error of a task that `enqueue` runs, so a view would succeed although it is rolled back."""
+    is_rolled_back = any(connection.needs_rollback for connection in filter(in_atomic_block, list_connections()))
+    if is_rolled_back and isinstance(error := sys.exception(), LockMisused):
+        raise error
 
 
 def _find_blocks(connection: Any) -> _Blocks | None:

@@ -94,14 +94,27 @@ def test_the_django_example_loses_no_update_of_the_current_user(django_site):
 
 
 ENQUEUE = """
+import lessor
 from django.db import transaction
+from django.tasks import task
 from shop.imports import import_day, queue_import
 from shop.models import Account
 
-with transaction.atomic():  # as under ATOMIC_REQUESTS
+@task
+def import_atomically(day):
+    with transaction.atomic():
+        import_day.call(day)
+
+try:
+    with transaction.atomic():  # as under ATOMIC_REQUESTS
+        Account.objects.create()
+        import_day.enqueue("2027-01-30")
+except lessor.LockMisused:
+    print("refused", Account.objects.count())
+with transaction.atomic():
     Account.objects.create()
-    result = import_day.enqueue("2027-01-30")
-print(result.status, Account.objects.count())
+    status = import_atomically.enqueue("2027-01-30").status
+print(status, Account.objects.all().delete()[0])
 with transaction.atomic():
     queue_import("2027-01-31")
 print("imported", Account.objects.count())
@@ -118,7 +131,8 @@ def test_the_django_task_is_refused_unless_it_is_enqueued_after_the_commit(djang
     site.write("run.py", ENQUEUE)
     run(site, "python manage.py migrate --run-syncdb")
     output = run(site, "python manage.py shell -c 'import run'")
-    assert "FAILED 0\n" in output
+    assert "refused 0\n" in output, "the caller must not take its own writes for committed"
+    assert "FAILED 1\n" in output, "a failure that spares the caller's writes concerns only the task"
     assert "imported 1\n" in output
 
 
