@@ -107,8 +107,8 @@ def parse_secret(text: str, source: str) -> Secret:
         if _has_comment(line):  # skipping it would change the keys of a cluster that already uses it as a secret
             raise BadRequest(
                 f"line {number} of the secret in {source} has a comment, which would be a secret that anyone can "
-                "guess; delete the comment. If a cluster already runs with it, see "
-                "docs/operations/upgrade.md#removing-a-comment-from-the-secret"
+                "guess; delete the comment. If a cluster already runs with it, follow "
+                '"Removing a comment from the secret" in the manual'
             )
     values = [value for part in re.split("[,\n]", text) if (value := part.strip())]
     shortest, minimum = min(map(len, values), default=0), limits.SECRET_CHARACTERS_MIN
