@@ -301,6 +301,7 @@ def _draw_operation(rng: Random, log: Log, client: Client) -> Any:
     if VERSION >= 13:
         keyed = c.Claim(namespace, new_claim.resources, "http", data, pick((300, 10_000)), pick((0, 100, 1_500)), True)
         choices += [c.ClaimWithKey(bytes([rng.randrange(6)]) * 32, bytes([rng.random() < 0.1]) * 32, keyed)] * 12
+        choices += [c.Acknowledge(tuple(log.state.claims.keys.by_claim)[:8])] * 2
     return pick(choices)
 
 

@@ -18,6 +18,7 @@ from .commands import (
     ANY_VERSION,
     FOREVER,
     KEEP,
+    Acknowledge,
     AdjustPermit,
     Adopt,
     AlterNamespace,
@@ -142,7 +143,7 @@ def check_operation(operation: Operation) -> None:
                 raise BadRequest(f"the secret of a session file must be {limits.SESSION_KEY_BYTES} bytes")
         case KeepAlive():
             raise BadRequest("KeepAlive is reserved for gateways; clients must send Ping")
-        case Ping(claims):
+        case Ping(claims) | Acknowledge(claims):
             for claim in claims:
                 _check_number("claim", claim)
             if len(claims) > limits.CLAIMS_PER_PING_MAX:

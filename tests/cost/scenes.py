@@ -185,6 +185,7 @@ ROWS = {
     "cancel the last": lambda s, i: c.Cancel(max(1, s.last_claim - 2 * i)),
     "withdraw": lambda s, i: c.Withdraw((s.last_request,)),
     "amend a timeout": lambda s, i: c.Amend(s.last_claim, wait_ms=DAY_MS),
+    "acknowledge": lambda s, i: c.Acknowledge((s.last_claim,)),
     "ping a waiter": lambda s, i: c.Ping((s.last_claim,)),
     "ping a lease": lambda s, i: c.Ping((s.lease.claim,)),
     "keep alive": lambda s, i: c.KeepAlive((s.crowd, 1, 0, s.get_session(s.crowd).proof)),

@@ -7,6 +7,7 @@ from lessor.core.wire.access import Allow, Grant, ListKeys, Revoke, Right
 from lessor.core.wire.commands import (
     ANY_VERSION,
     KEEP,
+    Acknowledge,
     AdjustPermit,
     Adopt,
     AlterNamespace,
@@ -91,6 +92,7 @@ ALL_OPERATIONS = [
     *(EraseRegister(*LOCATION, 1, ANY_VERSION), CreateNamespace("n", CONFIG), AlterNamespace("n", CONFIG)),
     *(DropNamespace("n", force=False), DescribeNamespace("n"), ListRecords("sessions", "", 0, 10)),
     ClaimAny("default", (Resource(("a",)), Resource(("b",))), "host", b"", 1000, 5000, False, count=2),
+    Acknowledge((1, 2)),
     ClaimWithKey(bytes(32), bytes(32), Claim("default", (Resource(("a",)),), "host", b"", 1000, 5000, True)),
     ClaimPermits(
         "default", (Resource(("a",), Mode.COUNT, 1, 2), Resource(("b",), Mode.COUNT, 3, 9)), "host", 0, (500, 900)

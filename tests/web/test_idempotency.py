@@ -264,17 +264,17 @@ def test_a_short_lease_from_the_queue_is_acknowledged(web, key, client, monkeypa
     monkeypatch.setattr(limits, "IDEMPOTENCY_NOTICE_KEPT_MS", 600_000)
     acknowledged, acknowledge = [], IdempotencyKeys.acknowledge
 
-    def record(keys, lease):
-        acknowledged.append(lease.token)
-        acknowledge(keys, lease)
+    def record(keys, claim):
+        acknowledged.append(claim)
+        acknowledge(keys, claim)
 
     monkeypatch.setattr(IdempotencyKeys, "acknowledge", record)
     with client.lock("x"):
         connection = start_post(web, key, BODY | {"ttl": 1, "timeout": 60})
         until(lambda: len(client.describe("x")) == 2, "the request is queued")
     with closing(connection):
-        token = json.load(connection.getresponse())["token"]
-    until(lambda: token in acknowledged, "the notice is acknowledged")
+        claim = json.load(connection.getresponse())["claim"]
+    until(lambda: claim in acknowledged, "the notice is acknowledged")
 
 
 @pytest.mark.slow

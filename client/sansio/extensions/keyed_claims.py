@@ -7,7 +7,7 @@ from typing import Final
 
 from ....core import limits
 from ....core.wire import versions
-from ....core.wire.commands import ClaimWithKey, Operation, Ping
+from ....core.wire.commands import Acknowledge, ClaimWithKey, Operation, Ping
 from ....core.wire.results import HELD, WAITING, ClaimStatus, KeyedClaim, Pong
 from ....core.wire.traits import NEEDS_UPGRADE
 from ...errors import ClusterTooOld, LessorError, to_error
@@ -111,7 +111,7 @@ class KeyedClaims:
             self._wake(status.claim)
             return
         if status.claim in self._waiting and status.ttl_ms < limits.IDEMPOTENCY_NOTICE_KEPT_MS:
-            self._reported.append(status.claim)  # waiting lets one ping acknowledge many
+            self._reported.append(status.claim)  # waiting lets one request acknowledge many
             self._acknowledgement_alarm.set(self._protocol.now_ms + status.ttl_ms // 4)
         for request in self._waiting.pop(status.claim, ()):
             request.on_done(KeyedClaim(status, request.holder))
@@ -119,7 +119,7 @@ class KeyedClaims:
     def _acknowledge(self) -> None:
         reported, self._reported = self._reported, []
         for claims in batched(reported, limits.CLAIMS_PER_PING_MAX, strict=False):
-            self._protocol.call(Ping(claims), on_done=ignore_result)
+            self._protocol.call(Acknowledge(claims), on_done=ignore_result)
 
     def _wake(self, claim: int) -> None:
         for request in list(self._waiting.get(claim, ())):

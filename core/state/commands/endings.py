@@ -126,12 +126,7 @@ class Endings:
             self._deadlines.add(claim.ends_at_ms, kind, number)
         elif kind == WAIT_ENDS:
             self._scheduler.time_out(claim, deadline_ms)
-        elif not claim.is_uncollected and self._pins.is_pinned(claim):
-            return
-        elif (key := self._claims.keys.by_claim.get(number)) and key.ends_at_ms > deadline_ms:
-            self._claims.extend(claim, key.ends_at_ms)  # its notice may have been lost
-            self._context.emit_claim("renewed", claim, expires_at_ms=claim.ends_at_ms)
-        else:
+        elif claim.is_uncollected or not self._pins.is_pinned(claim):
             reached_max_hold = claim.ends_at_ms == claim.hold_until_ms
             self._context.stats.lateness_ms.observe(self._context.clock_ms - deadline_ms)
             self._expire(claim, causes.HELD_TOO_LONG if reached_max_hold else "")
@@ -141,10 +136,14 @@ class Endings:
             self._claims.keys.follows_lapse = True
             self.end(lease, "released")
             self._claims.keys.follows_lapse = False
-            return
-        # Suspect the session first, or the freed name could go to the next claim of the same dead client.
-        self._sessions.suspect(lease.session)
-        self.end(lease, "expired", cause, notify=True)
+        elif (key := self._claims.keys.by_claim.get(lease.claim)) and key.ends_at_ms > self._context.clock_ms:
+            self._context.budget -= 1
+            self._claims.extend(lease, key.ends_at_ms)  # its notice may have been lost
+            self._context.emit_claim("renewed", lease, expires_at_ms=lease.ends_at_ms)
+        else:
+            # Suspect the session first, or the freed name could go to the next claim of the same dead client.
+            self._sessions.suspect(lease.session)
+            self.end(lease, "expired", cause, notify=True)
 
     def pin(self, operation: Pin) -> Result:
         """Pin a path, and notify its holders if that is its first pin."""

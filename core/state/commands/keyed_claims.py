@@ -5,7 +5,7 @@ The claim belongs to no session, so it keeps its place when the client that made
 - It waits for `IDEMPOTENCY_GRACE_MS` longer than its requests do, which leaves time for a retry.
 - A grant from the queue is uncollected until a request asks again. Until then, its TTL is that grace at most.
 - If a request is waiting, a notice reports the grant instead, unless its TTL is long. A notice can be lost, so a short
-  lease lasts for `IDEMPOTENCY_NOTICE_KEPT_MS` unless its client acknowledges it with a `Ping`.
+  lease lasts for `IDEMPOTENCY_NOTICE_KEPT_MS` unless its client acknowledges or renews it.
 
 Only a grant that may have been reported uses up the key.
 """
@@ -14,8 +14,8 @@ from dataclasses import replace
 from typing import Final
 
 from ... import limits
-from ...wire.commands import ClaimWithKey
-from ...wire.results import Cancelled, ClaimPhase, ClaimStatus, KeyedClaim, KeyUsed, Result
+from ...wire.commands import Acknowledge, ClaimWithKey
+from ...wire.results import Cancelled, ClaimPhase, ClaimStatus, Done, KeyedClaim, KeyUsed, Result
 from ..context import Context
 from ..records import ClaimRecord, KeyRecord
 from ..tables.claims import Claims
@@ -53,7 +53,6 @@ class KeyedClaims:
         earlier = self._find(operation)
         if isinstance(earlier, KeyUsed):
             if record := self._keys.by_claim.get(self._claims.by_token.get(earlier.token, 0)):
-                self._keys.acknowledge(self._claims.by_number[record.claim])
                 self._keys.set_listeners(record, ())
             return earlier
         if earlier is not None:
@@ -77,10 +76,11 @@ class KeyedClaims:
             self._claims.set_timeout(claim, limits.IDEMPOTENCY_GRACE_MS)
         return Cancelled(ClaimPhase.HELD if claim.token else ClaimPhase.WAITING)
 
-    def on_ping(self, claims: tuple[int, ...], session: Session) -> None:
-        for number in claims:
+    def acknowledge(self, operation: Acknowledge, session: Session) -> Done:
+        for number in operation.claims:
             if self._keys.is_listening(session.record.session, number):
-                self._keys.acknowledge(self._claims.by_number[number])
+                self._keys.acknowledge(number)
+        return Done(True)
 
     def withdraw(self, response: ClaimStatus, session: Session) -> None:
         """Undo a request whose response was not seen. A grant that nobody else has been given is uncollected again."""

@@ -18,7 +18,7 @@ class IdempotencyKeys:
         self.table: Table[KeyRecord] = Table(context.size)
         self.by_claim: dict[int, KeyRecord] = {}
         self.follows_lapse = False
-        """Whether the claims that are now being granted were blocked by a grant that nobody collected."""
+        """Whether the claims that are now being granted may have been blocked by a grant that nobody collected."""
         self._context = context
         self._sessions = sessions
         self._by_prefix: dict[bytes, tuple[KeyRecord, ...]] = {}
@@ -92,10 +92,9 @@ class IdempotencyKeys:
             self.table.put(record.number, record)
         return True
 
-    def acknowledge(self, lease: ClaimRecord) -> None:
-        """Let a lease end with its TTL, since its client knows of it, and has enough time left to hand it over."""
-        record = self.by_claim[lease.claim]
-        if record.ends_at_ms and 3 * (lease.ends_at_ms - self._context.clock_ms) >= lease.ttl_ms:
+    def acknowledge(self, claim: int) -> None:
+        """Let a lease end with its TTL, since a client knows of it."""
+        if (record := self.by_claim.get(claim)) is not None and record.ends_at_ms:
             record.ends_at_ms = 0
             self.table.put(record.number, record)
 

@@ -4,6 +4,7 @@ from random import Random
 
 from lessor.core.wire.commands import (
     ANY_VERSION,
+    Acknowledge,
     Cancel,
     Claim,
     Pin,
@@ -44,4 +45,4 @@ def draw_keyed_operation(rng: Random, state, last_number):
         return PutRegister(namespace, path, locks[0].token, ANY_VERSION, data)
     path = rng.choice(NAMES)
     others = Renew(claim.token, 0), Ping((claim.claim,)), Pin("default", path, "e"), *[Unpin("default", path, "e")] * 2
-    return rng.choice((*[Release(claim.token)] * 4, *[Cancel(claim.claim)] * 2, *others))
+    return rng.choice((*[Release(claim.token)] * 4, *[Cancel(claim.claim)] * 2, Acknowledge((claim.claim,)), *others))

@@ -201,6 +201,7 @@ orphaned unresponsive_since_ms windows_ms queues verifier
 180 KeyedClaim status holder
 181 KeyUsed token
 182 KeyRecord number namespace key fingerprint claim listeners token ends_at_ms owner
+183 Acknowledge claims
 185 FetchBackup number slot offset
 186 BackupChunk number slot offset total data
 190 Grant right namespace path

@@ -171,7 +171,7 @@ def _count_work(step: Step) -> int:
     before, after = step.before, step.after
     detached = [n for n, claim in after.claims.items() if claim.session != before.claims[n].session]
     unblocked = [block for block in before.blocks if not any(block is other for other in after.blocks)]
-    work = len(step.events) + len(detached) + len(unblocked)
+    work = len(step.events) + len(detached) + len(unblocked) + len(_list_skipped(step))
     work += sum(bool(move.claim.windows_ms) for move in step.moves)
     for number, claim in before.claims.items():
         now = after.claims.get(number)
@@ -280,6 +280,13 @@ def _is_passed_over(moment: Moment, claim: ClaimRecord) -> bool:
     return is_absent and not (claim.token or claim.watermark)
 
 
+def _list_skipped(step: Step) -> list[int]:
+    """Return the waiters with idempotency keys that a step has passed over."""
+    keyed = [claim for claim in step.before.claims.values() if claim.is_uncollected]
+    present = [claim for claim in keyed if not _is_passed_over(step.before, claim)]
+    return [claim.claim for claim in present if _is_passed_over(step.after, step.after.claims.get(claim.claim, claim))]
+
+
 def _is_queued(moment: Moment, claim: ClaimRecord) -> bool:
     return wants_permit(claim) and not (_is_passed_over(moment, claim) or claim.hopeless)
 
@@ -312,14 +319,10 @@ def check_waiters(step: Step) -> Iterator[str]:
             yield f"claim {claim.claim} waits although its names are free"
     keyed = [claim for claim in before.claims.values() if claim.is_uncollected]
     released = {event.claim for event in step.events if event.kind == "released"}
-    skipped = {
-        claim.claim
-        for claim in keyed
-        if _is_passed_over(after, after.claims.get(claim.claim, claim)) and not _is_passed_over(before, claim)
-    }
+    skipped = _list_skipped(step)
     for number in skipped:
         is_awaited = any(one in after.session_owners.keys() - after.unresponsive for one in before.listeners[number])
-        if is_awaited or not any(claim.claim in released for claim in keyed):
+        if is_awaited or not (0 < before.grant_from <= number or any(claim.claim in released for claim in keyed)):
             yield f"claim {number} is passed over, although a request waits for it or no grant was left uncollected"
     for event in step.events:
         waiter = before.claims.get(event.claim)

@@ -270,18 +270,25 @@ def apply_in_steps(state: StateMachine, slot: int, entry: Entry, **options: bool
         steps[-1].is_settling = True
         return awaited
 
+    def observe_postponed() -> None:
+        if state.claims.keys.by_claim:
+            cut()  # so that the next step shows which waiters with keys were postponed
+        resume_grants()
+
     def observe_enqueue(claim: ClaimRecord) -> None:
         enqueue(claim)
         moves.append(Move(state.revision, copy(claim)))
 
     enqueue, state.marks.enqueue = state.marks.enqueue, observe_enqueue
     settle, state.marks.settle_permits = state.marks.settle_permits, observe_settling
+    resume_grants, state.waiters.resume_grants = state.waiters.resume_grants, observe_postponed
     on_return, resume = state.open_sessions.on_return, state.absences.resume
     state._execute, state.open_sessions.on_return, state.absences.resume = observe, observe_return, observe_moves
     try:
         outcome = state.apply(slot, entry, **options)
     finally:
         del state._execute, state.absences.resume, state.marks.enqueue, state.marks.settle_permits
+        del state.waiters.resume_grants
         state.open_sessions.on_return = on_return
     if not steps or moves or steps[-1].after.revision != state.revision:
         cut()

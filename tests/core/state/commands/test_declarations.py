@@ -27,6 +27,7 @@ OPERATIONS: list[tuple[Any, Right | None]] = [
     *((item, None) for item in (c.ListRecords("pins", "", 0, 9), c.ReadEvents("", (), True, 0, 9))),
     *((item, None) for item in (c.ReadRegisters("", (), True, 0), c.ListTombstones("", (), 0))),
     (c.Withdraw((1,)), None),  # reaches only the client's own requests
+    (c.Acknowledge((1,)), None),  # reaches only the claims for which the session has waited
     (c.BindSession(7), HOLD),
     (c.ListBreakable((1,)), None),  # omits what the key may not break; see test_breakable.py
     *((item, SEE) for item in (c.ListOverlapping(*AT, 0, 9), c.ReadClaims(*AT, (1,)))),

@@ -15,14 +15,18 @@ from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
+    Acknowledge,
     Amend,
     Claim,
     Command,
     CreateNamespace,
     NamespaceConfig,
     Pin,
+    Ping,
     PutRegister,
+    Renew,
     ReportDisconnects,
+    Unpin,
     Upgrade,
     Withdraw,
 )
@@ -184,22 +188,54 @@ def test_a_short_ttl_starts_when_the_grant_is_collected(keys):
 
 
 @pytest.mark.parametrize(
-    ("after_ms", "session", "held_ms"),
-    [(100, "first", 300), (201, "first", KEPT_MS), (1_700, "first", KEPT_MS), (100, "second", KEPT_MS)],
-    ids=["in time", "too late to use it", "after its TTL", "by another session"],
+    ("sign", "held_ms"),
+    [("acknowledgement", 300), ("renewal", 400), *[(sign, KEPT_MS) for sign in ("poll", "stranger", "retry", "pin")]],
 )
-def test_a_short_lease_outlasts_a_lost_notice_unless_that_is_acknowledged(keys, after_ms, session, held_ms):
+def test_a_short_lease_outlasts_a_lost_notice_unless_that_is_acknowledged(keys, sign, held_ms):
     blocker = keys.block()
     place = keys.ask("k", wait_ms=60_000, ttl_ms=300).status.claim
     keys.release(keys.first, blocker)
     (notice,) = [status for status in keys.pop_notices(keys.first) if status.claim == place]
     assert notice.expires_at_ms == keys.state.clock_ms + 300
-    keys.advance(after_ms)
-    keys.ping(getattr(keys, session), place)
-    keys.advance(held_ms - after_ms - 1)
+    keys.advance(100)
+    operations = {
+        "renewal": Renew(notice.token, 0),
+        "poll": Ping((place,)),
+        "retry": keyed("k", ttl_ms=300),
+        "pin": Pin("default", ("x",), "operator"),
+    }
+    keys.execute(keys.second if sign == "stranger" else keys.first, operations.get(sign, Acknowledge((place,))))
+    keys.advance(held_ms - 101)
+    keys.execute(keys.first, Unpin("default", ("x",), "operator"))
     assert keys.holding_token("x") == notice.token
     keys.advance(1)
     assert (keys.state.held, keys.ask("k", ttl_ms=300)) == (0, KeyUsed(notice.token))
+
+
+def test_one_entry_prolongs_only_so_many_short_leases(keys, monkeypatch):  # P10
+    blocker = keys.block()
+    for number in range(30):
+        keys.ask(str(number), wait_ms=60_000, ttl_ms=300, mode=Mode.READ)
+    keys.release(keys.first, blocker)
+    monkeypatch.setattr(limits, "ENTRY_WORK_MAX", 10)
+    revision = keys.state.header.revision
+    keys.advance(300)
+    assert 0 < keys.state.header.revision - revision < 30
+
+
+def test_more_abandoned_waits_than_fit_in_an_entry_do_not_each_keep_the_lock(keys, monkeypatch):
+    blocker = keys.block()
+    keys.wait_and_leave("abandoned")
+    for number in range(30):
+        keys.ask(str(number), session=keys.second, wait_ms=60_000)
+    keys.close(keys.second)
+    awaited = keys.claim(keys.first, "x", wait_ms=FOREVER).claim
+    keys.release(keys.first, blocker)
+    monkeypatch.setattr(limits, "ENTRY_WORK_MAX", 5)
+    keys.advance(GRACE_MS)
+    while keys.state.header.grant_from:
+        keys.advance(0)
+    assert keys.holding_claim() == awaited
 
 
 def test_a_reported_grant_survives_the_requests_that_give_up(keys):
