@@ -170,6 +170,9 @@ def _must_have_ended(step: Step, token: int, mark: Mark) -> bool:
 def _count_work(step: Step) -> int:
     before, after = step.before, step.after
     detached = [n for n, claim in after.claims.items() if claim.session != before.claims[n].session]
+    ended = before.session_owners.keys() - after.session_owners.keys()
+    expired = [before.claims.get(event.claim) for event in step.events if (event.kind, event.cause) == ("expired",) * 2]
+    detached += [claim.claim for claim in expired if claim and claim.session in ended]  # earlier in this step
     unblocked = [block for block in before.blocks if not any(block is other for other in after.blocks)]
     work = len(step.events) + len(detached) + len(unblocked) + len(_list_skipped(step))
     work += sum(bool(move.claim.windows_ms) for move in step.moves)
