@@ -77,7 +77,7 @@ def time_threads(count: int) -> float:
 
 
 def measure_cost(endpoints: list[str]) -> None:
-    for count in (1, 4, 16):
+    for count in (1, 4, 16, 64):
         times: dict[bool, list[float]] = {False: [], True: []}
         for _, is_locked in itertools.product(range(8), (False, True, True, False)):
             with lessor.connect(endpoints) as client, client.lock("cost") if is_locked else nullcontext():

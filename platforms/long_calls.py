@@ -16,12 +16,13 @@ from itertools import chain, compress, starmap
 from operator import call, lt
 from typing import Any, Final
 
-from . import native
+from . import native, switch_interval
 from .clock import awake_ns
 from .internal_threads import is_internal_thread
 
 STALL_NS: Final = 200_000_000
-"""A delay that neither the short interval nor a garbage collection is likely to cause."""
+"""A delay that neither the short interval nor a garbage collection is likely to cause. Many of our own threads can,
+and a pause would only slow them down further, so the limit grows with `switch_interval.crowding`."""
 
 PAUSE_DIVISOR, PAUSE_NS_MAX = 10, 500_000_000
 """A pause lasts for at most a tenth of its stall, and half a second. It takes that long in an outage, or if we need a
@@ -67,7 +68,8 @@ class LongCalls:
 
     def poll(self, poll: Callable[[Any], list[Any]], timeout_ms: int | None, *, is_urgent: bool) -> list[Any]:
         """Return `poll(timeout_ms)`, and check the time around it. `is_urgent` says whether a delay could do harm."""
-        if (now_ns := awake_ns()) - self._due_ns >= STALL_NS and self._is_urgent:
+        stall_ns = STALL_NS * switch_interval.crowding
+        if (now_ns := awake_ns()) - self._due_ns >= stall_ns and self._is_urgent:
             self.check()
             timeout_ms = 0  # the caller computed it before the stall
         self._is_urgent = is_urgent
@@ -76,7 +78,7 @@ class LongCalls:
             self.end_pause()
         if not is_urgent:
             return poll(timeout_ms)
-        late_ns = self._due_ns + STALL_NS
+        late_ns = self._due_ns + stall_ns
         if self._wary_polls and not self.is_pausing:
             late_ns, self._wary_polls = 0, self._wary_polls - 1
         if_late = compress([self._steps], map(partial(lt, late_ns), iter(awake_ns, None)))
@@ -97,7 +99,7 @@ class LongCalls:
         """Call this after anything else that may have given up the GIL."""
         if (stall_ns := (now_ns := awake_ns()) - self._due_ns) < 0:
             self._due_ns = now_ns
-        elif stall_ns >= STALL_NS and self._is_urgent:
+        elif stall_ns >= STALL_NS * switch_interval.crowding and self._is_urgent:
             self._pause.limit_ns = min(int(stall_ns // PAUSE_DIVISOR), PAUSE_NS_MAX)
             self._begin_pause()
             self._due_ns, self._wary_polls = now_ns, WARY_POLLS

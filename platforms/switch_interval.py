@@ -21,23 +21,34 @@ SHORT_US: Final = 1_000 if sys.platform == "win32" else 18
 """Windows rounds a shorter wait down to none, and then spins. An unusual value tells ours from the application's,
 but must survive `sys.setswitchinterval(sys.getswitchinterval())`, which turns 19 into 18."""
 
+CROWD: Final = 16
+"""Each thread that waits for the GIL wakes up once per interval, so many of ours would keep the CPU from the one that
+has it. From this many users on, each doubling therefore makes the interval four times as long."""
+
+_FACTORS: Final = (1, 4, 16, 64, 256)
+_OURS_US: Final = [SHORT_US * factor for factor in _FACTORS]
+
+crowding = 1
+"""How many times as long as usual our threads may wait for the GIL because of their own number."""
+
 _users: dict[object, int] = {}  # with the ID of the process that each belongs to
 _original_us = 0
 
 
 def shorten(user: object) -> None:
     """Shorten the interval until `restore(user)`. Call this in advance, since a thread that is starving cannot."""
+    global _original_us  # noqa: PLW0603 - the interval belongs to the whole interpreter
     _users[user] = os.getpid()
+    if (current_us := _get_us()) not in _OURS_US:
+        _original_us = current_us
     _apply()
 
 
 def restore(user: object) -> None:
     """Restore the interval if this was its last user, unless the application has changed it meanwhile."""
     _users.pop(user, None)
-    if _original_us and not is_needed() and _get_us() == SHORT_US:
-        _set_us(_original_us)
-        if is_needed():  # another thread has found it still short
-            _apply()
+    if _get_us() in _OURS_US:
+        _apply()
 
 
 def drop_timer_slack() -> None:
@@ -57,10 +68,16 @@ def is_needed() -> bool:
 
 
 def _apply() -> None:
-    global _original_us  # noqa: PLW0603 - the interval belongs to the whole interpreter
-    if (current_us := _get_us()) > SHORT_US:
-        _original_us = current_us
-        _set_us(SHORT_US)
+    applied_us = 0
+    while _original_us and (chosen_us := _choose_us()) != applied_us:  # another thread may change the users meanwhile
+        _set_us(applied_us := chosen_us)
+
+
+def _choose_us() -> int:
+    global crowding  # noqa: PLW0603 - the GIL belongs to the whole interpreter
+    count = list(_users.copy().values()).count(os.getpid())
+    crowding = _FACTORS[min((count // CROWD).bit_length(), len(_FACTORS) - 1)]
+    return min(SHORT_US * crowding, _original_us) if count else _original_us
 
 
 def _get_us() -> int:

@@ -46,6 +46,18 @@ with lessor.embedded():
     assert interval_us() == SHORT_US
 wait_for(12300)
 """,
+    "many clients lengthen it, or their threads would keep the CPU from each other": """
+from lessor.platforms import switch_interval
+others = [lessor.connect(sys.argv[1]) for _ in range(switch_interval.CROWD - 1)]
+leases = [other.acquire(f"crowd {number}") for number, other in enumerate(others)]
+assert interval_us() == SHORT_US
+with client, client.lock("x"):
+    assert (interval_us(), switch_interval.crowding) == (4 * SHORT_US, 4)
+wait_for(SHORT_US)
+for other in others:
+    other.close()
+wait_for(5000)
+""",
     "it is never raised": """
 sys.setswitchinterval(0.0000055)
 with client, client.lock("x"):
