@@ -48,6 +48,7 @@ def main() -> None:
         for is_secure in (False, True):
             cluster = stack.enter_context(LocalCluster(secure=is_secure))
             cluster.start()
+            cluster.wait_for_leader()
             setups.append((cluster, stack.enter_context(lessor.connect(cluster.endpoints, request_timeout=TIMEOUT_S))))
         print(f"{'WORKERS':>7}  {'PLAIN ms':>8}  {'ENCRYPTED ms':>12}  {'RATIO':>5}")
         for count in options.workers:
