@@ -56,4 +56,6 @@ def import_release(release, directory):
         spec = importlib.util.spec_from_file_location(name, source / "lessor" / "__init__.py")
         sys.modules[name] = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(sys.modules[name])
+        if release == "0.15.0":  # if another test has set up Django, it would import our checks by their absolute name
+            importlib.import_module(f"{name}.client.shared.frameworks")._load_django = lambda: None
     return name

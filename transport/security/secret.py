@@ -107,8 +107,8 @@ def parse_secret(text: str, source: str) -> Secret:
         if _has_comment(line):  # skipping it would change the keys of a cluster that already uses it as a secret
             raise BadRequest(
                 f"line {number} of the secret in {source} has a comment, which would be a secret that anyone can "
-                "guess; delete the comment. If a cluster already runs with it, follow "
-                '"Removing a comment from the secret" in the manual'
+                "guess; delete the comment. If a cluster already runs with it, its keys may derive from the comment, "
+                "so first move that below the secret, and restart everything with the release that it runs"
             )
     values = [value for part in re.split("[,\n]", text) if (value := part.strip())]
     shortest, minimum = min(map(len, values), default=0), limits.SECRET_CHARACTERS_MIN

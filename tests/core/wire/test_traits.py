@@ -33,7 +33,7 @@ FORMATS = {
     10: {176: 5, 177: 4, 202: 6, 203: 6, 204: 4, 212: 11},
     11: {248: 1, 249: 1},
     12: {219: 4, 251: 4, 252: 3, 254: 1},
-    13: {179: 3},
+    13: {179: 3, 183: 1},
 }  # fmt: skip
 """The codes that each state version added or extended, with their field counts. A released version never changes."""
 

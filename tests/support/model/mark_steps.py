@@ -10,6 +10,7 @@ from copy import copy
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from typing import Any, NamedTuple
+from unittest import mock
 
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.records import ClaimRecord
@@ -281,14 +282,14 @@ def apply_in_steps(state: StateMachine, slot: int, entry: Entry, **options: bool
 
     enqueue, state.marks.enqueue = state.marks.enqueue, observe_enqueue
     settle, state.marks.settle_permits = state.marks.settle_permits, observe_settling
-    resume_grants, state.waiters.resume_grants = state.waiters.resume_grants, observe_postponed
+    resume_grants = state.waiters.resume_grants
     on_return, resume = state.open_sessions.on_return, state.absences.resume
     state._execute, state.open_sessions.on_return, state.absences.resume = observe, observe_return, observe_moves
     try:
-        outcome = state.apply(slot, entry, **options)
+        with mock.patch.object(state.waiters, "resume_grants", observe_postponed):  # the simulator observes it too
+            outcome = state.apply(slot, entry, **options)
     finally:
         del state._execute, state.absences.resume, state.marks.enqueue, state.marks.settle_permits
-        del state.waiters.resume_grants
         state.open_sessions.on_return = on_return
     if not steps or moves or steps[-1].after.revision != state.revision:
         cut()

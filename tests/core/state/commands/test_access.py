@@ -64,6 +64,7 @@ from ...support.access import KEY, OTHER_KEY, Service, claim, is_refused
 from ...support.gateways import OWN_BALLOT, GatewayHarness, request
 
 OWN_SESSION = {"Withdraw", "CloseSession", "Ping", "Cancel", "KeepAlive", "RenewMany", "BindSession", "ReportDeaths"}
+OWN_SESSION |= {"Acknowledge"}
 LOOKUPS = {"Validate", "ListBreakable", "ListBlockers"}
 
 
