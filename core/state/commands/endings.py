@@ -133,9 +133,9 @@ class Endings:
 
     def _expire(self, lease: ClaimRecord, cause: str) -> None:
         if lease.is_uncollected:  # no work has run under it, so it needs no lock delay
-            self._claims.keys.follows_lapse = True
+            self._claims.keys.skips_absent = True
             self.end(lease, "released")
-            self._claims.keys.follows_lapse = False
+            self._claims.keys.skips_absent = False
         elif (key := self._claims.keys.by_claim.get(lease.claim)) and key.ends_at_ms > self._context.clock_ms:
             self._context.budget -= 1
             self._claims.extend(lease, key.ends_at_ms)  # its notice may have been lost

@@ -17,8 +17,8 @@ class IdempotencyKeys:
     def __init__(self, context: Context, sessions: Sessions) -> None:
         self.table: Table[KeyRecord] = Table(context.size)
         self.by_claim: dict[int, KeyRecord] = {}
-        self.follows_lapse = False
-        """Whether the claims that are now being granted may have been blocked by a grant that nobody collected."""
+        self.skips_absent = False
+        """Whether to pass over waiters without a request. Set while serving those behind an uncollected grant."""
         self._context = context
         self._sessions = sessions
         self._by_prefix: dict[bytes, tuple[KeyRecord, ...]] = {}
@@ -82,7 +82,7 @@ class IdempotencyKeys:
             self._context.notify(session, status)
 
     def plan_notice(self, waiter: ClaimRecord) -> bool:
-        """Return whether a notice is to report the grant that a waiter is about to get, so that nobody collects it."""
+        """Return whether a notice is to report a waiter's coming grant. If so, make a short lease outlast its loss."""
         record, clock_ms = self.by_claim[waiter.claim], self._context.clock_ms
         heard_ms = clock_ms - limits.IDEMPOTENCY_GRACE_MS // 2  # a client that waits polls more often
         if waiter.ttl_ms > limits.IDEMPOTENCY_NOTICE_TTL_MS_MAX or not self.is_awaited(record, heard_ms):
@@ -102,7 +102,7 @@ class IdempotencyKeys:
         """Return whether a waiter whose turn has come must let others go first, until its next request."""
         # Without this, callers that use a new key for each short wait would always be behind their own abandoned
         # claims, and none of them would ever get the lock.
-        return self.follows_lapse and not self.is_awaited(self.by_claim[waiter.claim])
+        return self.skips_absent and not self.is_awaited(self.by_claim[waiter.claim])
 
     def dismiss_listeners(self, claim: int) -> None:
         """Make the requests that are waiting for a claim ask again."""

@@ -1,4 +1,4 @@
-"""The waiting claims of absent sessions, and the head of a queue without them.
+"""The waiting claims of absent clients, and the head of a queue without them.
 
 Such claims stay in their queues, because moving them would make the next waiter's delay depend on their number. All of
 this follows from the records of sessions, and of claims with an idempotency key, which have no session. The shortlists

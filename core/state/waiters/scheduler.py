@@ -154,9 +154,9 @@ class Scheduler:
         if not waiters.is_ready(claim):
             return self.dismiss_if_duplicate(claim)
         self._context.budget = max(self._context.budget, 1)  # the scan for this waiter may have spent the budget
-        self._claims.keys.follows_lapse = True  # the state does not record why it was postponed
+        self._claims.keys.skips_absent = True  # the state does not record why it was postponed
         waiters.serve(claim)
-        self._claims.keys.follows_lapse = False
+        self._claims.keys.skips_absent = False
         return True
 
     # --- marks -------------------------------------------------------------------------------------------------------
